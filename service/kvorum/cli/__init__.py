@@ -15,11 +15,7 @@ def main() -> None:
     """Run the command line; ends the process with its exit code."""
     if os.getpid() == 1:
         signal.signal(signal.SIGTERM, _terminate)  # before the imports, which take seconds on a busy machine
-    if sys.stdout is None:  # the caller has closed it: drop the output
-        sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: PTH123, SIM115 - stays open to the end
-    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
-    # What the client warns a program of is one line for a user.
-    warnings.formatwarning = lambda message, *_, **__: f"kvorum: {message}\n"
+    _prepare_output()
     try:
         from kvorum.cli.commands import app
 
@@ -28,13 +24,7 @@ def main() -> None:
         finally:
             sys.stdout.flush()
     except ModuleNotFoundError as problem:
-        if problem.name is None or problem.name.partition(".")[0].startswith("kvorum"):
-            raise
-        if problem.name == "typer" and sys.argv[1:2] == ["worker"]:
-            from kvorum_client.tasks import worker
-
-            raise SystemExit(worker.main(sys.argv[2:])) from None
-        _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install '.[server]'")
+        _go_on_without(problem)
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
     except RuntimeError as problem:  # Python 3.11 wraps an interrupt that hits the making of a class, or a lock
@@ -45,6 +35,26 @@ def main() -> None:
         _end(None)
     except OSError as problem:
         _end(f"{problem.filename or 'the output cannot be written'}: {problem.strerror or problem}")
+
+
+def _prepare_output() -> None:
+    """Let any text and any warning be printed."""
+    if sys.stdout is None:  # the caller has closed it: drop the output
+        sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: PTH123, SIM115 - stays open to the end
+    sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
+    # What the client warns a program of is one line for a user.
+    warnings.formatwarning = lambda message, *_, **__: f"kvorum: {message}\n"
+
+
+def _go_on_without(problem: ModuleNotFoundError) -> NoReturn:
+    """Run a worker, which needs no extra, or say which extra is missing."""
+    if problem.name is None or problem.name.partition(".")[0].startswith("kvorum"):
+        raise problem
+    if problem.name == "typer" and sys.argv[1:2] == ["worker"]:
+        from kvorum_client.tasks import worker
+
+        raise SystemExit(worker.main(sys.argv[2:])) from None
+    _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install '.[server]'")
 
 
 def _terminate(number: int, _frame: object) -> NoReturn:
