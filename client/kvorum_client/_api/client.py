@@ -8,6 +8,7 @@ from random import Random
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kvorum_client._api.reads import PAGE_PAIRS, Reads, binary, checked_age
+from kvorum_client._base import times
 from kvorum_client._base.arguments import (
     as_bytes,
     as_keys,
@@ -127,10 +128,10 @@ class KvorumClient(Reads, Inquiries):
             timeout_s=timeout_s,
             attempt_timeout_s=attempt_timeout_s,
             connect_timeout_s=connect_timeout_s,
-            status_timeout_s=1.0,
+            status_timeout_s=times.QUESTION_S,
             connections_max=connections_max,
             in_flight_max=in_flight_max,
-            leader_refresh_s=5.0,
+            leader_refresh_s=times.REFRESH_S,
             discovery_interval_s=0.1,
             exactly_once=exactly_once,
             strategy=_strategy(strategy),

@@ -10,8 +10,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
+from kvorum_client._base import times
+from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
+from kvorum_client._calls.refusals import Refusals, retold
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
 from kvorum_client._calls.throttle import Throttle
@@ -32,6 +34,7 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.results import node_status
+from kvorum_idl._clock import steady
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
@@ -45,7 +48,7 @@ if TYPE_CHECKING:
     from kvorum_client.observer import Observer
     from kvorum_client.results import NodeStatus
 
-SHORTEST_ATTEMPT_S: Final = 0.5
+SHORTEST_ATTEMPT_S: Final = times.SUSPECT_S
 """
 With less time left no further attempt begins, unless the whole call has little: the node could not say in time what
 became of it, and that would hide what the earlier attempts were told.
@@ -72,8 +75,6 @@ _MAY_BE_THE_CLUSTER: Final = frozenset({UnavailableError, ReadTimeoutError, Outc
 _NOBODY_ASKS: Final = contextlib.nullcontext()
 UNSEEN: Final = object()
 """Stands for a call of which the observer is not told: those that find out about the nodes."""
-
-_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 
 _KINDS: Final = METHODS | {"watch": CallKind.LOCAL}
 """A `Caller` asks one node for what has happened; whoever waits for changes takes a `watch.Watch`."""
@@ -125,7 +126,8 @@ class _Failures:
         """Raises if the write may have been done, and cannot be repeated."""
         self.latest = problem
         self.answer = problem if problem.code is not None else self.answer
-        self.endpoints.add(endpoint)
+        if not problem._outdated:  # noqa: SLF001 - of this package
+            self.endpoints.add(endpoint)
         if retry is Retry.UNKNOWN:
             # A peer that does not speak the contract will not learn it within the budget.
             if not repeatable or closed or isinstance(problem, ProtocolViolationError):
@@ -176,16 +178,26 @@ class Caller:
         self.sessions = Sessions(new_client_id) if settings.exactly_once else None
         self.random = random
         self._reads_at_leader = settings.strategy is Strategy.LEADER
-        self._connector = connector or connect_tcp
+        self.refusals = Refusals(token)
         self._methods = {name: (Method(name), kind) for name, kind in _KINDS.items()}
         self._methods["getStatus"][0].request({})  # loads Thrift now, and not on the event loop in the first call
         self._closed = False
         self._forks = _Forks.count
         self._loop: asyncio.AbstractEventLoop | None = None
         """Where the first call was made; connections and tasks belong to it."""
-        self.nodes = LeaderTracker(
+        self.on_new_loop: Callable[[], None] | None = None
+        """If this is set, a new loop may follow one that has closed. It is called then."""
+        self._new_nodes = partial(
+            LeaderTracker,
             endpoints,
-            make_pool=self._make_pool,
+            new_pool=partial(
+                NodePool,
+                connections_max=settings.connections_max,
+                in_flight_max=settings.in_flight_max,
+                connect_timeout_s=settings.connect_timeout_s,
+                connector=connector or connect_tcp,
+                token=token,
+            ),
             ask_status=self.status,
             random=random,
             refresh_s=settings.leader_refresh_s,
@@ -197,29 +209,20 @@ class Caller:
         self._observer = observer
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
-        self.join_in_doubt = False
-        """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
-        self._starts = Starts()
-        self._throttle = Throttle(random, self.nodes.note_busy)
-        self._fence = Fence(self._write_unseen, self.nodes, self._fault)
-        self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
+        self._on_wait = on_wait
+        self._open()
         self.diagnose: Callable[[], str | None] = lambda: None
         """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
 
-    def _make_pool(self, endpoint: str, learned: bool) -> NodePool:  # noqa: FBT001 - a callback's only flag
-        return NodePool(
-            endpoint,
-            connections_max=self.settings.connections_max,
-            in_flight_max=self.settings.in_flight_max,
-            connect_timeout_s=self.settings.connect_timeout_s,
-            connector=self._connector,
-            random=self.random,
-            discovered=learned,
-            greeted=lambda status: self.nodes.greeted(status),  # noqa: PLW0108 - it is made after the first pools
-            on_silence=lambda: self.nodes.look_around(),  # noqa: PLW0108
-            on_failure=lambda: self.nodes.reconsider(),  # noqa: PLW0108
-            token=self._token,
-        )
+    def _open(self) -> None:
+        """Make all that belongs to one event loop."""
+        self.nodes = self._new_nodes()
+        self.join_in_doubt = False
+        """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
+        self._starts = Starts()
+        self._throttle = Throttle(self.random, self.nodes.note_busy)
+        self._fence = Fence(self._write_unseen, self.nodes, self._fault, Throttle(self.random, self.nodes.note_busy))
+        self._waiting = None if self._on_wait is None else Waiting(self.nodes.look, self._on_wait)
 
     @property
     def closed(self) -> bool:
@@ -240,14 +243,21 @@ class Caller:
         if self._forks != _Forks.count:
             return  # aborting a connection here would take it from the parent's event loop as well
         self._closed = True
-        if self._loop is not None and self._loop.is_closed():
-            return  # nothing runs any more, and the sockets are closed with the client's memory
-        if ending := self._abort():
+        if not self.leave_closed_loop() and (ending := self._abort()):
             await asyncio.wait(ending)
+
+    def leave_closed_loop(self) -> bool:
+        """If the client's loop has closed, close the sockets that it has left behind, and give True."""
+        if self._loop is None or not self._loop.is_closed() or self._forks != _Forks.count:
+            return False
+        for pool in self.nodes.pools.values():
+            for connection in pool.all_connections:
+                _close_without_loop(connection._transport)  # noqa: SLF001 - of this package
+        return True
 
     def abandon(self) -> None:
         """Close without waiting for it. Any thread may call this, also the garbage collector's."""
-        if self._forks == _Forks.count and self._loop is not None:
+        if self._forks == _Forks.count and self._loop is not None and not self.leave_closed_loop():
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._abort)
 
@@ -266,16 +276,33 @@ class Caller:
             raise RuntimeError(text)
 
     def _begin(self, seconds: float) -> Deadline:
-        """Start the time of a call; refuse to work in another process, or on another event loop than before."""
+        """Start the time of a call; refuse to work in another process."""
         if self._forks != _Forks.count:
             self.check_process()
         deadline = Deadline(seconds)
-        if self._loop is None:
-            self._loop = deadline.loop
-        elif self._loop is not deadline.loop:
-            text = "this client was used on another event loop before: make a client inside each asyncio.run"
-            raise RuntimeError(text)
+        if self._loop is not deadline.loop:
+            self.bind(deadline.loop)
         return deadline
+
+    def bind(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Work on this loop from now on, or raise RuntimeError."""
+        if self._loop is loop:
+            return
+        self.check_process()
+        if self._loop is not None:
+            if self.on_new_loop is None:
+                text = "this client was used on another event loop before: make a client inside each asyncio.run"
+                raise RuntimeError(text)
+            if not self.leave_closed_loop():
+                text = "this database was used on another event loop, which is still open: connect once for each loop"
+                raise RuntimeError(text)
+            abandoned = self._fence.abandoned
+            self._open()
+            self._fence.abandoned = abandoned | dict.fromkeys(self.sessions.give_up_all() if self.sessions else ())
+            self.on_new_loop()
+            if self._closed:
+                self._abort()
+        self._loop = steady(loop)
 
     # --- calls that any node may answer -----------------------------------------------------------------------------
 
@@ -285,6 +312,7 @@ class Caller:
 
         What the program writes afterwards is in the watch, and what it reads afterwards is not older than the start.
         """
+        self.bind(asyncio.get_running_loop())
         self.news += 1
         if version is not None:
             self._starts.add(version)
@@ -331,6 +359,7 @@ class Caller:
             reply = await self._observed(
                 name, fields, deadline, prefer_leader=prefer_leader, retry_unknown=retry_unknown, fenced=fenced
             )
+        self.refusals.was_served = True
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
@@ -488,6 +517,8 @@ class Caller:
         write = kind is CallKind.WRITE
         if problem.code is None:
             return self._judge_unanswered(problem, pool, write=write)
+        if problem._outdated:  # noqa: SLF001 - of this package
+            return Retry.PAUSE
         rule = rule_of(problem.code)
         retry = rule.write if write else rule.read
         if problem.code in _DOUBTED:
@@ -584,6 +615,7 @@ class Caller:
         now: float,
     ) -> Any:
         """Wait for a reply, and raise unless it is a success."""
+        logins = connection.logins
         try:
             reply = await future
         except TimeoutError:
@@ -595,7 +627,7 @@ class Caller:
         finally:
             if connection.retired:
                 connection.retire()
-        pool.note_success(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
+        pool.address.answered(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
         if is_plain_success(reply):
             return reply
         if reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False:
@@ -603,11 +635,13 @@ class Caller:
             raise KvorumError(text, endpoint=pool.endpoint)
         code = "INTERNAL" if reply.error_code is None else reply.error_code
         text = connection.explained(code, reply.error or "no text")
-        raise _refusal_in(reply, code, text, pool.endpoint, kind)
+        problem = _refusal_in(reply, code, text, pool.endpoint, kind)
+        self.refusals.judge(problem, connection, logins, future.get_loop().time())
+        raise problem
 
     async def _pause(self, failed: _Failures, deadline: Deadline) -> None:
         failed.pauses += 1
-        await self._sleep(_PAUSE.pause(failed.pauses, self.random), deadline)
+        await self._sleep(times.RETRY.pause(failed.pauses, self.random), deadline)
 
     @staticmethod
     async def _sleep(seconds: float, deadline: Deadline) -> None:
@@ -645,10 +679,20 @@ def is_plain_success(reply: Any) -> bool:
     return not getattr(reply, "has_more", False) or getattr(reply, "next_key", b"") is not None
 
 
-def _as_unknown(problem: KvorumError) -> OutcomeUnknownError:
+def _close_without_loop(transport: Any) -> None:
+    """No public call does this, and asyncio warns of every transport that still has its socket."""
+    plain = getattr(getattr(transport, "_ssl_protocol", None), "_transport", transport)
+    with contextlib.suppress(RuntimeError):  # the loop is closed
+        transport.abort()
+    if getattr(plain, "_sock", None) is not None:
+        plain._sock.close()  # noqa: SLF001
+        plain._sock = None  # noqa: SLF001
+
+
+def _as_unknown(problem: KvorumError) -> KvorumError:
     if isinstance(problem, OutcomeUnknownError):
         return problem
-    return OutcomeUnknownError(f"the write may have been done: {problem}", code=problem.code, endpoint=problem.endpoint)
+    return retold(problem, f"the write may have been done: {problem}", OutcomeUnknownError)
 
 
 def _refusal_in(reply: Any, code: str, text: str, endpoint: str, kind: CallKind) -> KvorumError:
@@ -686,14 +730,9 @@ def _final(
     # What a node answered says more than a later attempt that reached nobody, or had too little time left.
     if answer is not None and problem.code is None:
         if type(problem) in {UnavailableError, CertificateRefusedError}:
-            problem = answer if fault is not None else _retold(answer, f"{answer}; {problem}")
+            problem = answer if fault is not None else retold(answer, f"{answer}; {problem}")
         elif type(problem) in _MAY_BE_THE_CLUSTER:
-            problem = _retold(problem, f"{answer}; {problem}")
+            problem = retold(problem, f"{answer}; {problem}")
     if fault is not None and type(problem) in _MAY_BE_THE_CLUSTER:
-        problem = _retold(problem, f"{fault}; {problem}")
+        problem = retold(problem, f"{fault}; {problem}")
     return _as_unknown(problem) if unknown else problem
-
-
-def _retold(problem: KvorumError, text: str) -> KvorumError:
-    """The same error in other words."""
-    return type(problem)(text, code=problem.code, endpoint=problem.endpoint, leader_endpoint=problem.leader_endpoint)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import math
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,6 +16,7 @@ from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, S
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
 from kvorum_client.errors import OutcomeUnknownError, OverloadedError
+from kvorum_idl._clock import monotonic
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -56,7 +56,7 @@ class DirectCaller(Caller):
             raise self._refusal(host, name, fields, options)
         if host.spare is not None:
             return host.spare.call(self._call_on_spare(name, fields, options))
-        now = time.monotonic()
+        now = monotonic()
         pool = self._pool_here(name, options, now)
         if pool is None or (line := pool.lines.take()) is None:
             return host.call(self._call_and_lend(host, name, fields, options))
@@ -133,8 +133,8 @@ class DirectCaller(Caller):
             at_leader = kind is CallKind.WRITE or options.get("prefer_leader", True)
             reply = host.call(self._go_on(host, name, fields, sent, now + timeout_s, at_leader=at_leader))
         else:
-            line.connection.heard_at = answered = time.monotonic()
-            pool.note_success(now, answered, read=kind is not CallKind.WRITE)
+            line.connection.heard_at = answered = monotonic()
+            pool.address.answered(now, answered, read=kind is not CallKind.WRITE)
             held.clear()  # another thread may have the line before this one is interrupted
             pool.lines.give_back(line)
         if name not in NOTHING_NEW:

@@ -8,11 +8,15 @@ has the cluster use up the identity of that write. The log refuses whichever of 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
+from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
+from kvorum_client._calls.refusals import CODES, retold
+from kvorum_client._calls.sessions import OPEN_MAX
 from kvorum_client._calls.starts import LOCAL_LEVELS
-from kvorum_client._connections.connection import LOOK_S
 from kvorum_client.errors import (
     ClientClosedError,
     KvorumError,
@@ -25,6 +29,7 @@ from kvorum_idl.values import FENCED_MAX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from kvorum_client._calls.throttle import Throttle
     from kvorum_client._topology.leader import LeaderTracker
 
 Identity: TypeAlias = tuple[bytes, int]
@@ -33,9 +38,10 @@ Identity: TypeAlias = tuple[bytes, int]
 FENCES: Final = 9
 """The cluster version from which one request excludes many writes."""
 
-FENCE_S: Final = 15.0
+FENCE_S: Final = times.DEAD_LINK_S + times.HANDSHAKE_LIMIT_S
 """The least time that a fence has. It outlasts the calls that wait for it, or hasty ones would never get past it."""
 
+_CANCELLING: Final = methodcaller("cancelling")  # asyncio has two classes of tasks
 _WRITERS_ASKED_MAX: Final = 128
 """Asking more tasks whether they were cancelled takes longer than a turn of the loop."""
 
@@ -58,11 +64,14 @@ class Fence:
         write: Callable[[str, dict[str, object], Deadline], Awaitable[Any]],
         nodes: LeaderTracker,
         fault: Callable[[Deadline], str | None],
+        throttle: Throttle,
     ) -> None:
         """``write`` makes a call that may be repeated; ``fault`` says what was wrong with the cluster during a call."""
         self._write = write
         self._nodes = nodes
         self._fault = fault
+        self._throttle = throttle
+        """Its own, because writes that have their turn in the client's throttle wait for the fence."""
         self.abandoned: dict[Identity, None] = {}
         """Writes that may still take effect, oldest first. Any thread may add to them."""
         self.writers: set[asyncio.Task[Any]] = set()
@@ -72,7 +81,7 @@ class Fence:
 
     def may_miss_a_cancel(self) -> bool:
         """A task that was cancelled notes its write only in the next turn of the loop."""
-        return len(self.writers) > _WRITERS_ASKED_MAX or any(map(asyncio.Task.cancelling, self.writers))
+        return len(self.writers) > _WRITERS_ASKED_MAX or any(map(_CANCELLING, self.writers))
 
     def note(self, client_id: bytes, request_id: int, problem: BaseException) -> None:
         """A write has ended with this exception."""
@@ -94,7 +103,7 @@ class Fence:
             if deadline.remaining <= 0:
                 raise self._too_late(deadline)
             outlasts_it = deadline.at > self._ends_at
-            await asyncio.wait((under_way,), timeout=min(LOOK_S, deadline.remaining))
+            await asyncio.wait((under_way,), timeout=min(times.SUSPECT_S, deadline.remaining))
             if under_way.cancelled():
                 text = "the client is closed"
                 raise ClientClosedError(text)
@@ -129,30 +138,36 @@ class Fence:
             else:
                 await self._use_up_each(identities, deadline)
         except KvorumError as problem:
-            # A user who may write nothing has nothing on its way, and must go on reading.
-            if problem.code != "PERMISSION_DENIED":
+            # Whoever may write nothing has nothing on its way, and must go on reading.
+            if problem.code not in CODES or problem._passing:  # noqa: SLF001 - of this package
                 return problem
         for identity in identities:
             self.abandoned.pop(identity, None)
         return None
 
     async def _use_up_each(self, identities: list[Identity], deadline: Deadline) -> None:
-        """An older cluster has no fence, so each identity is spent on an empty commit."""
+        """An older cluster has no fence, so each identity is spent on an empty commit. What is spent stays spent."""
 
         async def use_up(client_id: bytes, request_id: int) -> None:
-            fields = {"read_version": 0, "operations": [], "read_conflict_keys": []}
+            fields: dict[str, object] = {"read_version": 0, "operations": [], "read_conflict_keys": []}
+            fields |= {"client_id": client_id, "request_id": request_id}
             try:
-                await self._write("atomicCommit", fields | {"client_id": client_id, "request_id": request_id}, deadline)
+                await self._throttle.send(partial(self._write, "atomicCommit", fields, deadline), deadline)
             except KvorumError as problem:  # after a lost attempt it is an OutcomeUnknownError, with the same code
                 if problem.code not in {"INVALID_ARGUMENT", "OUTCOME_FORGOTTEN"}:  # the write is decided
                     raise
 
-        for outcome in await asyncio.gather(*(use_up(*each) for each in identities), return_exceptions=True):
-            if outcome is not None:
-                raise outcome
+        for first in range(0, len(identities), OPEN_MAX):
+            some = identities[first : first + OPEN_MAX]
+            outcomes = await asyncio.gather(*(use_up(*each) for each in some), return_exceptions=True)
+            for identity, outcome in zip(some, outcomes, strict=True):
+                if outcome is not None:
+                    raise outcome
+                self.abandoned.pop(identity, None)  # Safety: in order, because a call waits for the newest one alone
 
     def abort(self) -> list[asyncio.Future[Any]]:
         """End the request under way; gives what is done when it is gone."""
+        self._throttle.end()
         return [self._under_way] if self._under_way is not None and self._under_way.cancel() else []
 
 
@@ -160,5 +175,4 @@ def _raise_for_waiter(problem: KvorumError | None) -> None:
     """Raise the error of a fence, if any, as that of a call which has waited for it."""
     if problem is not None:
         kind = UnavailableError if isinstance(problem, OutcomeUnknownError) else type(problem)
-        text = f"{problem}; {_UNDECIDED}"
-        raise kind(text, code=problem.code, endpoint=problem.endpoint) from problem
+        raise retold(problem, f"{problem}; {_UNDECIDED}", kind) from problem

@@ -24,6 +24,10 @@ class Moments:
 
     def __init__(self, caller: Caller) -> None:
         self._caller = caller
+        self.forget()
+
+    def forget(self) -> None:
+        """Begin anew. The time and the lock belong to one event loop."""
         self._version = 0
         self._asked_at = 0.0
         """When the version was asked for: it holds everything that was acknowledged before."""
@@ -42,6 +46,7 @@ class Moments:
             timeout_s: Time budget of everything together; None is the client's.
         """
         deadline = Deadline(self._caller.settings.timeout_s if timeout_s is None else timeout_s)
+        self._caller.bind(deadline.loop)
         since, news = deadline.begun - max_age_s, self._caller.news
         if not self._shows(since, news):
             await on_loop(self._ask(since, news, deadline))

@@ -1,20 +1,22 @@
 """
 Slows a client's writes down once a node has refused one for overload (docs/design.md#overload).
 
-The writes then wait here, where they cost the cluster nothing. A program that waits for its writes only gets slower.
-A program that keeps beginning more than it ends has its newest writes sent first, and its old writes fail.
+The writes then wait here, where they cost the cluster nothing. A write fails only when its time is over: nobody can
+tell a pool of workers that still starts from a program whose writes pile up for ever.
+
+Writes go oldest first, except that a write goes to the front if more writes are open than ever before. So in a program
+with at most N open writes, no write waits for more than N others. A flood suspends that order.
 """
 
 from __future__ import annotations
 
 import asyncio
+import heapq
+import itertools
 import math
-from bisect import insort
-from collections import deque
-from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client._base.retry import Backoff
+from kvorum_client._base.times import EXCUSE_S, Backoff
 from kvorum_client.errors import OverloadedError
 
 if TYPE_CHECKING:
@@ -29,35 +31,39 @@ STEP: Final = 0.1
 REST: Final = Backoff(first_s=0.25, longest_s=2.0)
 """The pause after a refusal, when only one write was under way."""
 
+REVIEW_S: Final = 1.0
+"""How often the throttle reviews its limit and its waiting writes."""
+
 QUIET_S: Final = 5.0
-"""
-After this time without a refusal, each look doubles the limit, and the throttle ends once no write waits.
-
-A flood ends after this time without a failed write.
-"""
-
-BUSY_S: Final = 2.0
-"""How long an overloaded cluster may be silent after a refusal, or after a write that was sent alone."""
+"""After this time without a refusal, each review doubles the limit, and the throttle ends once no write waits."""
 
 LAST_TRY_S: Final = 1.0
 """A write with less time left is not sent: its outcome would probably be unknown."""
 
-LOOK_S: Final = 1.0
-GROWTH: Final = 1.2
-FLOOD_HIGHS: Final = 4
+GROWTH: Final = 1.1
+GROWTH_SHARE: Final = 1 / 8
+NOISE: Final = 5
+LATE_SHARE: Final = 1 / 3
 """
-A *flood* begins when so many looks have each found more open writes, and a write has waited for twice its patience.
+In a *flood* the newest writes go first. It lasts while the open writes keep growing, and one of them is late.
 
-A program with a fixed number of writes under way has only one such high.
+They must grow by `GROWTH` within `GROWTH_SHARE` of the timeout. A write is late after `LATE_SHARE` of the timeout.
+"""
+
+FLOOD_TIMEOUTS: Final = 4
+"""
+A flood lasts for so many timeouts if a write runs out of time just after a growth, since failures hide further growth.
+
+Then the old writes get their turn again. A fixed pool of workers does not grow, and so begins no other flood.
 """
 
 PATIENCE_SHARE: Final = 1 / 15
-"""In a flood, a write fails after this share of its timeout: by default after a second."""
+"""In a flood, a write is set aside after this share of its timeout. Sending it later would prolong the overload."""
 
 
 class _Held(NamedTuple):
-    begun: float
-    patience_s: float
+    place: tuple[float, ...]
+    deadline: Deadline
     turn: asyncio.Future[bool]
     """Says whether the write may go."""
 
@@ -69,24 +75,27 @@ class Throttle:
         """``on_busy`` is told until when a silence of the cluster is no sign of a sickness."""
         self._on_busy = on_busy
         self._random = random
-        self._under_way = 0
+        self._under_way = self._waiting = 0
         self.refusal: OverloadedError | None = None
         """The latest refusal, for as long as the throttle is on."""
         self._limit = math.inf
-        self._held: deque[_Held] = deque()
-        """By the time at which their calls began."""
-        self._refused_at = self._cut_at = self._shed_at = -math.inf
-        self._rests = self._highs = self._open_max = 0
+        self._held: list[_Held] = []
+        """A heap."""
+        self._aside: list[_Held] = []
+        self._numbers = itertools.count()
+        self._refused_at = self._cut_at = self._grown_at = self._flood_until = -math.inf
+        self._rests = self._open_max = self._grown_to = 0
         self._rest: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     async def send(self, write: Callable[[], Awaitable[Any]], deadline: Deadline) -> Any:
         """Try a write in its turn until it is not refused."""
+        overtakes = self.refusal is not None and self._overtakes(deadline.loop.time())
         while True:
             if self.refusal is None:
                 self._under_way += 1
             else:
-                await self._turn(deadline, self.refusal)
+                await self._turn(deadline, self.refusal, overtakes=overtakes)
             sent = deadline.loop.time()
             try:
                 reply = await write()
@@ -105,8 +114,10 @@ class Throttle:
         """A write is refused. The writes that were under way together count as one."""
         loop = asyncio.get_running_loop()
         self.refusal, self._refused_at = refusal, loop.time()
-        self._on_busy(self._refused_at + BUSY_S)
-        self._timer = self._timer or loop.call_later(LOOK_S, self._look)
+        self._on_busy(self._refused_at + EXCUSE_S)
+        if self._timer is None:
+            self._timer = loop.call_later(REVIEW_S, self._review)
+            self._count_anew()
         if sent >= self._cut_at:
             self._cut_at = self._refused_at
             self._limit = min(self._limit, self._under_way) / 2
@@ -115,21 +126,51 @@ class Throttle:
             self._rests += 1
             self._rest = self._rest or loop.call_later(REST.pause(self._rests, self._random), self._end_rest)
 
-    async def _turn(self, deadline: Deadline, refusal: OverloadedError) -> None:
+    def _overtakes(self, now: float) -> bool:
+        """Count a new write, and say whether it goes to the front."""
+        is_open = self._under_way + self._waiting + 1
+        if is_open <= self._open_max:
+            return now < self._flood_until
+        self._open_max = is_open
+        if is_open > GROWTH * self._grown_to:
+            for held in (*self._held, *self._aside):
+                if not held.turn.done() and now - held.deadline.begun > LATE_SHARE * _timeout_s(held.deadline):
+                    self._flood_if_growing(now, held.deadline, self._growth_share)
+            self._grown_to, self._grown_at = is_open, now
+        return True
+
+    @property
+    def _growth_share(self) -> float:
+        """A few writes grow by fits and starts, so they get up to a quarter of the timeout more."""
+        return GROWTH_SHARE + NOISE / max(self._grown_to, 4 * NOISE)
+
+    def _flood_if_growing(self, now: float, late: Deadline, timeouts: float) -> None:
+        if now - self._grown_at < self._growth_share * _timeout_s(late):
+            self._flood_until = max(self._flood_until, now + timeouts * _timeout_s(late))
+
+    def _count_anew(self) -> None:
+        self._open_max = self._grown_to = self._under_way + self._waiting
+        self._grown_at = -math.inf
+
+    def _held_for(self, deadline: Deadline, turn: asyncio.Future[bool], *, overtakes: bool) -> _Held:
+        place = (0, -deadline.begun) if overtakes else (1, deadline.begun)
+        return _Held((*place, next(self._numbers)), deadline, turn)
+
+    async def _turn(self, deadline: Deadline, refusal: OverloadedError, *, overtakes: bool) -> None:
         """Return once the write counts as under way."""
-        timeout_s = deadline.at - deadline.begun
-        least_s = min(LAST_TRY_S, timeout_s / 4)
+        least_s = min(LAST_TRY_S, _timeout_s(deadline) / 4)
         turn: asyncio.Future[bool] = deadline.loop.create_future()
         if deadline.remaining > least_s:
-            insort(self._held, _Held(deadline.begun, max(LOOK_S, PATIENCE_SHARE * timeout_s), turn), key=itemgetter(0))
+            heapq.heappush(self._held, self._held_for(deadline, turn, overtakes=overtakes))
             self._release()
         else:
             turn.set_result(False)
         timer = deadline.loop.call_at(deadline.at - least_s, _decline, turn)
+        self._waiting += 1
         try:
             if await turn:
                 if self._under_way == 1:
-                    self._on_busy(deadline.loop.time() + BUSY_S)
+                    self._on_busy(deadline.loop.time() + EXCUSE_S)
                 return
         except asyncio.CancelledError:
             if not turn.cancelled() and turn.result():
@@ -137,14 +178,15 @@ class Throttle:
                 self._release()
             raise
         finally:
+            self._waiting -= 1
             timer.cancel()
+        self._flood_if_growing(deadline.loop.time(), deadline, FLOOD_TIMEOUTS)
         raise OverloadedError(str(refusal), code=refusal.code, endpoint=refusal.endpoint)
 
     def _release(self) -> None:
         """Let as many writes go as the limit allows."""
-        held = self._held
-        while held and self._rest is None and self._under_way + 1 <= self._limit:
-            turn = (held.pop() if self._is_flood(held[0].turn.get_loop().time()) else held.popleft()).turn
+        while self._held and self._rest is None and self._under_way + 1 <= self._limit:
+            turn = heapq.heappop(self._held).turn
             if not turn.done():
                 self._under_way += 1
                 turn.set_result(True)
@@ -153,38 +195,34 @@ class Throttle:
         self._rest = None
         self._release()
 
-    def _look(self) -> None:
-        """End the throttle, or see whether the program begins more writes than it ends."""
+    def _review(self) -> None:
+        """End the throttle, or put the waiting writes in order."""
         loop = asyncio.get_running_loop()
         now = loop.time()
+        self._sort(now)
         if now - self._refused_at >= QUIET_S:
-            self._limit *= 2
+            self._limit *= 2 if self._held else 1
             self._release()
-            if not self._held:
+            if not (self._held or self._aside):
                 self.end()
                 return
-        self._timer = loop.call_later(LOOK_S, self._look)
-        self._held = deque(held for held in self._held if not held.turn.done())
-        self._note_growth(len(self._held) + self._under_way)
-        # One of a thousand programs grows slowly. Its rests show instead how crowded the cluster is.
-        is_growing = self._highs > 1 and self._highs + self._rests >= FLOOD_HIGHS
-        if self._is_flood(now) or (is_growing and self._stale(now, 2)):
-            for held in self._stale(now, 1):
-                self._shed_at = now
-                _decline(held.turn)
+        self._timer = loop.call_later(REVIEW_S, self._review)
+        if not self._waiting:
+            self._count_anew()
 
-    def _note_growth(self, open_count: int) -> None:
-        if not self._held and not self._rests:
-            self._highs = self._open_max = 0
-        elif open_count > GROWTH * self._open_max:
-            self._highs += 1
-            self._open_max = open_count
-
-    def _is_flood(self, now: float) -> bool:
-        return now - self._shed_at < QUIET_S
-
-    def _stale(self, now: float, times: int) -> list[_Held]:
-        return [held for held in self._held if now - held.begun > times * held.patience_s]
+    def _sort(self, now: float) -> None:
+        """Forget the writes that have ended. A flood sets old writes aside, and its end takes them back."""
+        waiting = [held for held in (*self._held, *self._aside) if not held.turn.done()]
+        self._held, self._aside = [], []
+        if -math.inf < self._flood_until <= now:
+            self._flood_until = -math.inf
+            self._count_anew()
+            waiting = [self._held_for(held.deadline, held.turn, overtakes=False) for held in waiting]
+        for held in waiting:
+            is_old = now - held.deadline.begun > max(REVIEW_S, PATIENCE_SHARE * _timeout_s(held.deadline))
+            (self._aside if is_old and now < self._flood_until else self._held).append(held)
+        heapq.heapify(self._held)
+        self._release()
 
     def end(self) -> None:
         """Let all writes go."""
@@ -193,8 +231,12 @@ class Throttle:
                 timer.cancel()
         self.refusal = self._timer = self._rest = None
         self._limit = math.inf
-        self._rests = self._highs = self._open_max = 0
-        self._release()
+        self._rests, self._flood_until = 0, -math.inf
+        self._sort(0.0)
+
+
+def _timeout_s(deadline: Deadline) -> float:
+    return deadline.at - deadline.begun
 
 
 def _decline(turn: asyncio.Future[bool]) -> None:

@@ -8,13 +8,14 @@ at another node is a version, which every reply names.
 from __future__ import annotations
 
 import asyncio
-import logging
 import math
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from kvorum_client._base import times
 from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
+from kvorum_client._base.outage import Outage
+from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._connections.wire import struct_type
 from kvorum_client.errors import (
     CertificateRefusedError,
@@ -23,6 +24,7 @@ from kvorum_client.errors import (
     HistoryGoneError,
     KvorumError,
     NotOfferedError,
+    PermissionDeniedError,
     ProtocolViolationError,
     ReadTimeoutError,
     TooLargeError,
@@ -30,6 +32,7 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.results import WatchEvent
+from kvorum_idl._clock import steady
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -40,16 +43,14 @@ if TYPE_CHECKING:
     from kvorum_client._connections.watching import WatchConnection
     from kvorum_client.results import WatchRange
 
-WAIT_S: Final = 10.0
+WAIT_S: Final = times.DEAD_LINK_S
 """Longest wait for a change in one call: a connection that is dead is noticed after this time and `SLACK_S`."""
 
-SLACK_S: Final = 2.0
+SLACK_S: Final = times.EXCUSE_S
 """How much later than that an answer may come."""
 
 EVENTS_MAX: Final = 10_000
 """Events asked for at once; the server's size limit may cut earlier."""
-
-_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 
 
 def watch_request(
@@ -100,6 +101,7 @@ class Watch:
         HistoryGoneError: The requested changes are older than the retained history, or the cluster was restored.
         UnavailableError: The watch could not start within the client's timeout.
         FutureVersionError: ``from_version`` is ahead of every node; it may come from another cluster.
+        PermissionDeniedError: The right to read is missing, or no valid credentials came within two minutes.
         InvalidRequestError: The ranges cannot be watched.
     """
 
@@ -110,10 +112,12 @@ class Watch:
         self._position = from_version
         """The version after which the next call asks for events."""
         self._connection: WatchConnection | None = None  # `__del__` reads it, also if the next line raises
-        self._loop = asyncio.get_running_loop()
+        self._loop = steady(asyncio.get_running_loop())
         self.endpoint = ""
         """The node that was asked last."""
         self._reply: asyncio.Future[Any] | None = None
+        self._logins = 0
+        """Those of the connection when the call under way was sent."""
         self._made_at = self._loop.time()
         self._begun = False
         """Whether the cluster was there for it; from then on it outlasts any outage."""
@@ -172,7 +176,8 @@ class Watch:
 
     async def _begin(self) -> None:
         if self._position is None and self._start is not None:
-            await asyncio.wait((self._start,))
+            if not self._start.done():
+                await asyncio.wait((self._start,))
             if self._start.cancelled():
                 text = "the client is closed"
                 raise ClientClosedError(text)
@@ -211,6 +216,10 @@ class Watch:
 
     async def _read(self) -> tuple[list[Any], int | None]:
         """The events of one reply, and the version up to which they are complete; the start is an empty batch."""
+        if self._loop.is_closed():  # the watch goes on where its client does
+            self._caller.bind(asyncio.get_running_loop())
+            self.hang_up()
+            self._loop = asyncio.get_running_loop()
         if self._position is None:
             await self._begin()
             return [], self._position
@@ -232,13 +241,14 @@ class Watch:
         if connection is None or connection.retired:
             return
         self._reply = connection.watch(watch_request(self._ranges, self._position, self._wait_s), WAIT_S + SLACK_S)
+        self._logins = connection.logins
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
         self._caller.nodes.keep_probing()
 
     def hang_up(self) -> None:
         """Abandon the request in flight. The watch stays usable, and sends a new request when it is next read."""
-        if self._connection is not None:
+        if self._connection is not None and not self._loop.is_closed():
             self._connection.leave(self._reply)
         self._connection = self._reply = None
 
@@ -250,41 +260,20 @@ class Watch:
     async def _next_reply(self) -> Any:
         """A good reply from whichever node gives one; None if the watch was closed."""
         caller = self._caller
-        first = Deadline(caller.settings.timeout_s)
-        avoid: set[str] = set()
-        failures = useless = 0
-        warned = False
-        with ExitStack() as trouble:
+        trouble = _Trouble(caller)
+        with ExitStack() as waiting:
             while not self._closed:
                 try:
-                    reply = await self._attempt(avoid)
+                    reply = await self._attempt(trouble.avoid)
                 except KvorumError as problem:
                     self.hang_up()
-                    if caller.closed:
-                        text = "the client is closed"
-                        raise ClientClosedError(text) from problem
-                    if not failures:
-                        trouble.enter_context(caller.waiting())
-                    failures += 1
+                    if not trouble.failures:
+                        waiting.enter_context(caller.waiting())
                     self._begun |= caller.nodes.heard_at > self._made_at
-                    # What one node cannot do another may, of another release or further ahead; not if all say so.
-                    useless += isinstance(problem, FutureVersionError | NotOfferedError)
-                    # Once it has begun, what is no reply comes from a proxy whose node is away.
-                    useless += not self._begun and isinstance(problem, ProtocolViolationError)
-                    known = len(caller.nodes.pools)
-                    cause = caller.nodes.cause(problem) or problem
-                    if _is_final(problem) or useless > known or (not self._begun and first.remaining <= 0):
-                        raise _final(cause) from problem
-                    if self._begun and failures > known and not warned and isinstance(cause, CertificateRefusedError):
-                        warned = True  # unlike an outage, this does not end by itself
-                        logging.getLogger("kvorum").warning("a watch waits: %s", cause)
-                    avoid.add(self.endpoint)
-                    if caller.nodes.all_tried(avoid):
-                        avoid.clear()
-                    if failures > 1:
-                        await asyncio.sleep(_PAUSE.pause(failures - 1, caller.random))
+                    trouble.judge(problem, has_begun=self._begun)
+                    await trouble.pause(self.endpoint)
                 else:
-                    self._begun = True
+                    self._begun = caller.refusals.was_served = True
                     return reply
         return None
 
@@ -340,16 +329,52 @@ class Watch:
             self._caller.nodes.doubt(self.endpoint)
         if rule_of(code).read is not Retry.FAIL:
             self._connection.retire()  # another node may do better; the other watches follow with their next calls
-        return error_of(
-            code, self._connection.explained(code, text or "no text"), self.endpoint, kind=CallKind.SNAPSHOT
-        )
+        text = self._connection.explained(code, text or "no text")
+        problem = error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
+        self._caller.refusals.judge(problem, self._connection, self._logins, self._loop.time())
+        return problem
+
+
+class _Trouble:
+    """The failures of a watch since its latest reply."""
+
+    def __init__(self, caller: Caller) -> None:
+        self._caller = caller
+        self._start = Deadline(caller.settings.timeout_s)
+        self.avoid: set[str] = set()
+        self.failures = self._useless = 0
+
+    def judge(self, problem: KvorumError, *, has_begun: bool) -> None:
+        """Raise if the watch ends with this failure."""
+        caller = self._caller
+        if caller.closed:
+            text = "the client is closed"
+            raise ClientClosedError(text) from problem
+        self.failures += 1
+        # What one node cannot do another may, of another release or further ahead; not if all say so.
+        self._useless += isinstance(problem, FutureVersionError | NotOfferedError)
+        # Once it has begun, what is no reply comes from a proxy whose node is away.
+        self._useless += not has_begun and isinstance(problem, ProtocolViolationError)
+        known, cause = len(caller.nodes.pools), caller.nodes.cause(problem) or problem
+        if _is_final(problem) or self._useless > known or (not has_begun and self._start.remaining <= 0):
+            raise _final(cause) from problem
+        if has_begun and self.failures > known and isinstance(cause, CertificateRefusedError | PermissionDeniedError):
+            Outage(caller, "a watch waits: %s").pause_s(cause)  # only for its warning: somebody may have to act
+
+    async def pause(self, endpoint: str) -> None:
+        """Return when the next attempt is due, at another node than this."""
+        self.avoid.add(endpoint)
+        if self._caller.nodes.all_tried(self.avoid):
+            self.avoid.clear()
+        if self.failures > 1:
+            await asyncio.sleep(times.RETRY.pause(self.failures - 1, self._caller.random))
 
 
 def _is_final(problem: KvorumError) -> bool:
     """Whether every node would answer the same."""
     if problem.code is None:
         return isinstance(problem, UnavailableError | TooLargeError) and not problem.retryable
-    return rule_of(problem.code).read is Retry.FAIL
+    return rule_of(problem.code).read is Retry.FAIL and not problem._passing  # noqa: SLF001 - of this package
 
 
 def _final(problem: KvorumError) -> KvorumError:

@@ -13,11 +13,11 @@ import os
 import re
 import socket
 import ssl
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.errors import PermissionDeniedError
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     import asyncio
@@ -58,8 +58,8 @@ class Token:
         """Take the token from ``text``, or from ``file``."""
         self._text = _token_in(text or "")
         self._is_named = file is not None or bool(self._text)
-        self._file = None if file is None else Path(file)
-        self._looked_at = -LOOK_S
+        self._file = None if file is None else Path(file).absolute()
+        self._looked_at = -math.inf
         self._stamp: object = None
         """That of the file at the latest refusal."""
         self._flaw = "it is empty"
@@ -82,8 +82,8 @@ class Token:
 
     def current(self) -> str:
         """Return the current token. If its file cannot be read, return the previous token."""
-        if self._file is not None and time.monotonic() - self._looked_at >= LOOK_S:
-            self._looked_at = time.monotonic()
+        if self._file is not None and monotonic() - self._looked_at >= LOOK_S:
+            self._looked_at = monotonic()
             try:
                 data = self._file.read_bytes()
                 text = _token_in(data.decode(json.detect_encoding(data)))  # UTF-16 too
@@ -94,8 +94,13 @@ class Token:
             except (OSError, UnicodeError) as problem:
                 self._flaw = getattr(problem, "strerror", None) or str(problem)
             if not self._text:
-                self._looked_at = -LOOK_S  # it may come in a moment
+                self._looked_at = -math.inf  # it may come in a moment
         return self._text
+
+    @property
+    def _may_change(self) -> bool:
+        """A subclass may fetch its token from anywhere."""
+        return self._file is not None or type(self) is not Token
 
     def _refused(self) -> None:
         """Have the file read again at once, unless it is as it was at the refusal before."""

@@ -64,6 +64,8 @@ class Attempts:
         self._retry_unknown = retry_unknown
         self._timeout_s = timeout_s
         self._deadline = Deadline(RUN_BUDGETS * caller.settings.timeout_s if timeout_s is None else timeout_s)
+        if contention.queues:  # those of a loop that has closed would never move
+            caller.bind(self._deadline.loop)
         self._contender = Contender(contention, self._deadline, caller.random)
         self._transaction: Transaction | None = None
 

@@ -14,12 +14,13 @@ from __future__ import annotations
 
 import asyncio
 from bisect import insort
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._transactions.habits import Habit, Habits
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from random import Random
 
     from kvorum_client._base.retry import Deadline
@@ -63,12 +64,21 @@ class Contender:
         self.habit = self._contention.habits.of(function)
         return self.habit
 
-    async def before_read(self, read: Read) -> None:
+    async def before_read(self, read: Read, on_read: Callable[[Literal["wait", "resume"]], None] | None) -> None:
         """Wait for a turn if a crowd, or others of this client, collide on what is read first."""
-        if self._queue is None and read == self.habit.hot:
-            await on_loop(self._rest())
-        if self._queue is None and read in self._contention.queues:
-            await on_loop(self._join_for(read))
+        if self._queue is None and (read == self.habit.hot or read in self._contention.queues):
+            tell = on_read or (lambda _: None)
+            tell("wait")
+            try:
+                await on_loop(self._wait_for(read))
+            finally:
+                tell("resume")
+
+    async def _wait_for(self, read: Read) -> None:
+        if read == self.habit.hot:
+            await self._rest()
+        if self._queue is None and (queue := self._contention.queues.get(read)) is not None:
+            await self._join(queue)
 
     async def _rest(self) -> None:
         loop = asyncio.get_running_loop()
@@ -85,10 +95,6 @@ class Contender:
 
     def _attempt_s(self) -> float:
         return min(max(the_loop().time() - self._since, SHORTEST_ATTEMPT_S), LONGEST_ATTEMPT_S)
-
-    async def _join_for(self, read: Read) -> None:
-        if (queue := self._contention.queues.get(read)) is not None:
-            await self._join(queue)
 
     async def pause(self, collided_on: Read | None, contenders: int = 0) -> None:
         """Wait between a conflict and the next attempt, but not beyond the deadline."""
@@ -171,6 +177,10 @@ class Contention:
     """What the transactions of one client collide on at the moment."""
 
     def __init__(self) -> None:
+        self.forget()
+
+    def forget(self) -> None:
+        """Begin anew. Turns and rests belong to one event loop."""
         self.queues: dict[Read | None, Queue] = {}
         """None: for transactions that write nothing of what they read."""
         self.habits = Habits()

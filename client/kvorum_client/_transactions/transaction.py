@@ -404,7 +404,7 @@ class Transaction:
         if self._contender is not None and len(self._first_reads) < FIRST_READS_MAX:
             self._first_reads.append(read)
             if self._read_version is None:
-                await self._contender.before_read(read)
+                await self._contender.before_read(read, self.on_read)
 
     @property
     def collides_on(self) -> Read | None:

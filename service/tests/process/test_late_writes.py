@@ -14,7 +14,7 @@ import pytest
 import kvorum
 from kvorum_client import ClientClosedError, KvorumClient
 from kvorum_client._calls import fence
-from kvorum_client._calls.calls import Caller
+from kvorum_client._topology.leader import LeaderTracker
 from tests.releases.released import FIFTH
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import eventually
@@ -123,14 +123,7 @@ def without_fences(tmp_path_factory):
 @pytest.fixture
 def delay(request, monkeypatch):
     """The only way to a node, by default to one of today."""
-    make_pool = Caller._make_pool
-
-    def only_through_it(caller, endpoint, learned):
-        if learned:
-            raise ValueError(endpoint)
-        return make_pool(caller, endpoint, learned)
-
-    monkeypatch.setattr(Caller, "_make_pool", only_through_it)
+    monkeypatch.setattr(LeaderTracker, "_learn", lambda nodes, endpoint: endpoint in nodes.pools)
     with contextlib.closing(Delay(request.getfixturevalue(getattr(request, "param", "today")).port)) as proxy:
         yield proxy
 

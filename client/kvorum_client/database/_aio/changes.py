@@ -171,6 +171,8 @@ class AsyncChanges:
 
     async def _receive(self, wait_s: float | None) -> None:
         """Wait for the next batch, which may be empty. The first waiter that wakes adds it to the backlog."""
+        if self._reading is not None and self._reading.cancelled():  # by the end of its loop
+            self._reading = None
         reading = self._reading
         if reading is None and wait_s is None:
             reading = await self._read_here()

@@ -8,12 +8,12 @@ import math
 import os
 import weakref
 from collections.abc import Mapping
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from kvorum_client.database._aio.mirror_feed import Feed, Source
 from kvorum_client.database._aio.mirror_snapshot import MISSING, MirrorSnapshot
 from kvorum_client.results import WatchRange
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Generator, ItemsView, Iterator, KeysView, ValuesView
@@ -27,6 +27,8 @@ FORK_CHECK_S: Final = 0.001
 
 class BaseMirror(Mapping[Any, Any]):
     """The reads of both kinds of mirror."""
+
+    _is_closed = False
 
     def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int) -> None:
         if type(max_bytes) is not int or max_bytes <= 0:
@@ -116,9 +118,12 @@ class BaseMirror(Mapping[Any, Any]):
 
     def close(self) -> None:
         """End the watch and free the memory. Later reads raise `ClientClosedError`."""
+        self._is_closed = True
         self._feed.close()
 
     async def _refresh(self) -> None:
+        if self._feed.loop is not None and self._feed.loop.is_closed() and not self._is_closed:
+            self._use(self._feed.anew())
         await self._own_feed().refresh()
 
 

@@ -14,7 +14,7 @@ import math
 import os
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from kvorum_client._base.outage import PAUSE_S, Outage
+from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._calls.watch import watch_request
 from kvorum_client.database._aio.changes import _Present
 from kvorum_client.database._aio.mirror_snapshot import MirrorSnapshot
@@ -66,6 +66,11 @@ class Feed:
         self._due = asyncio.Event()
         self._keeper: asyncio.Task[None] | None = None
         self._watcher: asyncio.Task[None] | None = None
+
+    def anew(self) -> Feed:
+        """Close this feed, and give another for the same keys, which is not loaded."""
+        self.close()
+        return Feed(self._db, self._span, self._max_bytes)
 
     def forked(self) -> Feed:
         """A running feed for a child process, which begins with the parent's snapshot."""
@@ -212,4 +217,4 @@ class Feed:
 
 
 def _is_outage(problem: KvorumError) -> bool:
-    return problem.transient or isinstance(problem, ProtocolViolationError)  # as from a proxy whose node is away
+    return outlasted(problem) or isinstance(problem, ProtocolViolationError)  # as from a proxy whose node is away

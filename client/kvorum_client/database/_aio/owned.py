@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import atexit
+import contextlib
 import os
 import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -21,7 +23,7 @@ _clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
 
 class OwnedClient(KvorumClient):
     """
-    Closes its connections when nothing refers to it any more, and makes its own in a forked child.
+    Closes its connections when nothing refers to it any more, and makes new ones in a forked child or on a new loop.
 
     A database, its subspaces, and all that they hand out refer to it; connections and their tasks must not.
     """
@@ -35,6 +37,13 @@ class OwnedClient(KvorumClient):
         endpoints, options = self._arguments
         super().__init__(endpoints, **options)
         self._when_dropped(self._caller.abandon)
+        moments, contention = self._moments, self._contention
+
+        def forget() -> None:
+            moments.forget()
+            contention.forget()
+
+        self._caller.on_new_loop = forget
 
     def _when_dropped(self, function: Callable[[], None]) -> weakref.finalize[[], OwnedClient]:
         finalizer = weakref.finalize(self, function)
@@ -63,6 +72,13 @@ def after_fork() -> None:
     """Give every client of a forked child connections of its own."""
     for client in list(_clients):
         client._after_fork()  # noqa: SLF001 - of this module
+
+
+@atexit.register
+def _leave_closed_loops() -> None:
+    for client in list(_clients):
+        with contextlib.suppress(RuntimeError):  # that of a parent's memory:
+            client._caller.leave_closed_loop()  # noqa: SLF001 - of this module
 
 
 if hasattr(os, "register_at_fork"):
