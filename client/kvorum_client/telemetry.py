@@ -6,7 +6,6 @@ It needs the package ``opentelemetry-api``; what becomes of spans and metrics is
 
 from __future__ import annotations
 
-from time import perf_counter
 from typing import TYPE_CHECKING, Final
 
 from opentelemetry import metrics, trace
@@ -14,6 +13,7 @@ from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from kvorum_client._connections.pool import split_endpoint
 from kvorum_client.observer import Observer
+from kvorum_idl._clock import perf_counter
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider

@@ -12,6 +12,8 @@ import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
+from kvorum_idl._clock import steady
+
 if TYPE_CHECKING:
     import selectors
     from collections.abc import AsyncIterator, Coroutine
@@ -25,6 +27,11 @@ class Host(Protocol):
     loop: asyncio.AbstractEventLoop
     spare: Host | None
     """Makes the requests instead, if the caller is a finalizer that has interrupted the loop."""
+
+    @property
+    def standby(self) -> Host:
+        """A second loop, which runs no code of the program."""
+        ...
 
     @property
     def selector(self) -> selectors.BaseSelector | None:
@@ -86,4 +93,4 @@ async def next_of(items: AsyncIterator[T]) -> T | None:
 
 def the_loop() -> asyncio.AbstractEventLoop:
     """Return the running event loop, or the background loop if the coroutine runs in a blocking caller's thread."""
-    return asyncio.get_running_loop() if here.host is None else here.host.loop
+    return steady(asyncio.get_running_loop()) if here.host is None else here.host.loop

@@ -30,7 +30,7 @@ PATIENCE_S: Final = 0.5
 FLUSH_S: Final = 3.0
 
 _log: Final = logging.getLogger("kvorum")
-_patience: Final[ContextVar[float | None]] = ContextVar("how long to wait for a line; None: write it oneself")
+_patience: Final[ContextVar[float | None]] = ContextVar("see patient", default=None)
 
 
 class _Writer:
@@ -73,7 +73,7 @@ class _Writer:
 
     def wait(self, seconds: float) -> bool:
         written: SimpleQueue[bool] = SimpleQueue()
-        self._errands.put(partial(written.put, True))  # noqa: FBT003 - a value
+        self._errands.put(partial(written.put, True))
         with contextlib.suppress(Empty):
             return written.get(timeout=seconds)
         self._is_stalled = True
@@ -86,7 +86,7 @@ _writers: Final[dict[int, _Writer]] = {}
 
 def hand_over(work: Callable[[], object], *, may_drop: bool = True) -> bool:
     """Have the thread do something that logs. False if the caller has to do it."""
-    if (patience_s := _patience.get(None if here.runs is None else PATIENCE_S)) is None:
+    if (patience_s := _patience.get()) is None and here.runs is None:
         return False
     process = os.getpid()
     if process not in _writers and _writers.setdefault(process, new := _Writer()) is new:
@@ -96,14 +96,14 @@ def hand_over(work: Callable[[], object], *, may_drop: bool = True) -> bool:
             pass_on(problem)
             del _writers[process]
             return False
-    _writers[process].put(work, patience_s, may_drop=may_drop)
+    _writers[process].put(work, PATIENCE_S if patience_s is None else patience_s, may_drop=may_drop)
     return True
 
 
 @contextlib.contextmanager
 def patient(seconds: float) -> Iterator[None]:
     """In this context, hand all lines over, and wait at most so long for one."""
-    before = _patience.get(None)
+    before = _patience.get()
     _patience.set(seconds)
     try:
         yield

@@ -17,11 +17,11 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import keep_former_paths
+from kvorum_client._toolkit import keep_former_paths, log_thread
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._api.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
-from kvorum_client.tasks._logging import failures, logs
+from kvorum_client.tasks._logging import ending, failures, logs
 from kvorum_client.tasks._parent.engine import MARGIN, QUEUES_MAX, Engine
 from kvorum_client.tasks._processes import forker, spawn
 from kvorum_client.tasks._processes.children import Children
@@ -42,6 +42,8 @@ keep_former_paths()
 
 ABOUT: Final = "Run the tasks and schedules of a program until SIGTERM."
 PROBE_S: Final = 5.0
+_HUNG_S: Final = 300.0
+"""A parent whose loop is blocked for so long ends. Its lease would keep its jobs from other workers for ever."""
 
 log: Final = logging.getLogger("kvorum")
 
@@ -57,14 +59,16 @@ def command(target: str, options: Mapping[str, Any]) -> int:
         settings, program = Settings.of(options), Program.named(target)  # before the import changes this process
         logs.name_jobs()
         atexit.register(flush_files)
-        try:
-            app = load(target)
-        except UsageError:
-            raise
-        except Exception:  # noqa: BLE001 - the program's own
-            sys.stderr.write(f"{traceback.format_exc()}kvorum: {target} cannot be imported\n")
-            return 1
-        _work(app, settings, program)
+        with ending.of_command(), contextlib.ExitStack() as undo:
+            ending.announce(signal.SIGTERM, undo)
+            try:
+                app = load(target)
+            except UsageError:
+                raise
+            except Exception:  # noqa: BLE001 - the program's own
+                sys.stderr.write(f"{traceback.format_exc()}kvorum: {target} cannot be imported\n")
+                return 1
+            _work(app, settings, program)
     except UsageError as problem:
         sys.stderr.write(f"kvorum: {problem}\n")
         return 2
@@ -115,11 +119,15 @@ def _work(app: Tasks, settings: Settings, program: Program | None) -> None:
         for number in forker.STOPS:
             undo.callback(signal.signal, number, signal.signal(number, worker.on_signal))
         server = undo.enter_context(spawn.fork_server(app, settings, program, worker.is_stopped))
+        undo.enter_context(ending.of_work())
         for text in without_effect(app, settings, queues):
             log.warning("%s", text)
         probes = undo.enter_context(_listen(settings.health)) if settings.health else None
         bridge = Bridge(app.db)
-        bridge.call(worker.run(bridge.db, server, probes))
+        standby, watching = bridge.thread.standby, contextlib.AsyncExitStack()
+        undo.callback(lambda: standby.call(watching.aclose()))
+        standby.call(worker.watch(bridge.thread.loop, probes, watching))
+        bridge.call(worker.run(bridge.db, server))
 
 
 def _checked(app: Tasks, settings: Settings) -> list[str]:
@@ -169,22 +177,26 @@ class _Worker:
         self._app, self._settings, self._queues = app, settings, queues
         self._grace: float | None = None
         """Set by a signal."""
+        self._signal = ""
         self._tell: Callable[[], object] = lambda: None
+        self._engine: Engine | None = None
+        self._silent_s = 0.0
 
     def is_stopped(self) -> bool:
         return self._grace is not None
 
     def on_signal(self, number: int, _frame: object) -> None:
         """A second Ctrl-C ends the grace period. A second SIGTERM doesn't: some supervisors send two."""
+        self._signal = signal.Signals(number).name
         self._grace = 0 if self._grace is not None and number == signal.SIGINT else self._settings.grace
         self._tell()
 
-    async def run(self, db: AsyncDatabase, server: socket.socket, probes: socket.socket | None) -> None:
+    async def run(self, db: AsyncDatabase, server: socket.socket) -> None:
         settings, loop = self._settings, asyncio.get_running_loop()
         cpus = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1
         slots = settings.concurrency or min(cpus, 8)
         children = Children(self._app, server, slots, settings.max_jobs, settings.lease * MARGIN / 2)
-        engine = Engine(
+        engine = self._engine = Engine(
             self._app, db, children, queues=self._queues, ttl=settings.lease, schedules=not settings.no_schedules,
             async_slots=settings.async_concurrency,
         )  # fmt: skip
@@ -193,8 +205,6 @@ class _Worker:
         self._drain(engine)
         async with contextlib.AsyncExitStack() as undo:
             undo.push_async_callback(children.close)
-            if probes is not None:
-                undo.callback((await asyncio.start_server(partial(self._answer, engine), sock=probes)).close)
             undo.callback(asyncio.create_task(self._greet(engine, slots)).cancel)
             await engine.run()
         if children.broken.done():
@@ -209,14 +219,37 @@ class _Worker:
 
     def _drain(self, engine: Engine) -> None:
         if self._grace is not None:
+            ending.say(self._signal)
             log.info("the worker takes no more jobs; %d running have %g s to end", engine.running, self._grace)
             engine.stop(self._grace)
 
-    async def _answer(self, engine: Engine, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """It lives while its loop answers, also without the cluster: a restart would not bring that back."""
+    # --- on the spare loop, which the program's code cannot block ---
+
+    async def watch(
+        self, loop: asyncio.AbstractEventLoop, probes: socket.socket | None, undo: contextlib.AsyncExitStack
+    ) -> None:
+        if probes is not None:
+            undo.callback((await asyncio.start_server(self._answer, sock=probes)).close)
+        undo.callback(asyncio.create_task(self._end_if_hung(loop)).cancel)
+
+    async def _end_if_hung(self, loop: asyncio.AbstractEventLoop) -> None:
+        """It counts its own turns, as the whole process may stand still."""
+        while self._silent_s < _HUNG_S:
+            self._silent_s += _HUNG_S / 30
+            loop.call_soon_threadsafe(setattr, self, "_silent_s", 0)
+            await asyncio.sleep(_HUNG_S / 30)
+        frame = sys._current_frames().get(vars(loop)["_thread_id"])  # noqa: SLF001 - documented
+        stack = "".join(traceback.format_stack(frame, 5)) if frame else "its thread has ended"
+        ending.say(f"code that has blocked its parent for {_HUNG_S:g} s:\n{stack.rstrip()}")
+        log_thread.flush()
+        os._exit(1)
+
+    async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        """It lives also without the cluster: a restart would not bring that back."""
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.LimitOverrunError):
             async with asyncio.timeout(PROBE_S):
                 path = re.match(rb"\S* ?([^ ?]*)", await reader.readuntil(b"\r\n\r\n"))
-            ready = "200 OK" if engine.connected and self._grace is None else "503 Service Unavailable"
+            is_ready = self._engine is not None and self._engine.connected and self._grace is None
+            ready = "200 OK" if is_ready else "503 Service Unavailable"
             status = {b"/livez": "200 OK", b"/readyz": ready}.get(path[1] if path else b"", "404 Not Found")
             writer.write(f"HTTP/1.1 {status}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n".encode())

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
 from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client._base.outage import PAUSE_S, Outage
+from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio.given import timeout_of
 from kvorum_client.database._aio.joining import Joining
@@ -221,7 +221,7 @@ class AsyncLock:
             lease, is_first = await self._join_at_once(ASK_S)
         except KvorumError as problem:
             pass_on(problem)
-            if not problem.transient:
+            if not outlasted(problem):
                 raise
         else:
             lease.keep()

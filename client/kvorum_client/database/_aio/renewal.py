@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import functools
 import logging
 import math
 import os
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Final, Self, cast
 
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
+from kvorum_client.database._aio.standby import standby_for
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
     KvorumError,
     LeaseLostError,
     LeaseNotFoundError,
+    PermissionDeniedError,
 )
 
 if TYPE_CHECKING:
@@ -26,6 +29,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client._api.client import KvorumClient
+    from kvorum_client._calls.direct import DirectCaller
 
 RENEWALS: Final = 3
 """How often a lease is renewed within its time."""
@@ -102,16 +106,18 @@ class KeptLease:
         self._stall = ""
         """For errors: that this process has kept a renewal from being sent."""
         self._refusal = ""
-        """For errors: that the latest renewal has failed because of the client's certificate."""
+        """For errors: that the latest renewal has failed because of the client's certificate, token or rights."""
         self._among = None if here.host is None else _new_leases_of(self._loop)
         """Where the lease waits for its first timer, if a blocking caller has made it."""
+        self._standby = None if (host := here.host or here.runs) is None else standby_for(host, ttl)
+        self._spare_renewal: asyncio.Task[None] | None = None
         if here.host is None:
             self._renew_in_time()
 
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
         """Create a lease with a time to live of ``ttl`` seconds, and start renewing it."""
-        sent = asyncio.get_running_loop().time()
+        sent = the_loop().time()
         return cls(client, await client.grant_lease(ttl), ttl, sent)
 
     @property
@@ -158,6 +164,8 @@ class KeptLease:
             self._timer = self._loop.call_at(when, work)
 
     def _renew_in_time(self) -> None:
+        if self._standby is not None:
+            self._standby.add(self._stand_in)
         set_timer = functools.partial(self._set_timer, self._plan_renewal(), self._start)
         if self._among is None:
             self._soon(set_timer)
@@ -166,13 +174,33 @@ class KeptLease:
 
     def _start(self) -> None:
         self._task = asyncio.create_task(self._keep())
+        self._task.add_done_callback(self._dismiss_standby)
         self._set_alarm(self._end)
+
+    def _stand_in(self) -> None:
+        """On the spare loop, while the lease's own loop is blocked."""
+        is_due = self._loop.time() > self._sent + self._ttl / RENEWALS
+        if is_due and not self.ended and (self._spare_renewal is None or self._spare_renewal.done()):
+            self._spare_renewal = asyncio.create_task(self._renew_on_spare())
+
+    async def _renew_on_spare(self) -> None:
+        sent, caller = self._loop.time(), cast("DirectCaller", self._client._caller)  # noqa: SLF001 - of this package
+        with contextlib.suppress(KvorumError):  # the next look tries again
+            await caller._call_on_spare("renewLease", {"lease_id": self.id}, self._times())  # noqa: SLF001 - as above
+            self._sent = max(self._sent, sent)
+            # This runs before an alarm that has become due meanwhile.
+            self._loop.call_soon_threadsafe(lambda: None if self._stopped else self._set_alarm(self._end))
+
+    def _dismiss_standby(self, _: object = None) -> None:
+        if self._standby is not None:
+            self._standby.renewals.discard(self._stand_in)
 
     def stop(self) -> None:
         """Stop renewing the lease, so that it expires."""
         if not self._stopped:
             self._notice_stall()
         self._stopped, self._due = True, math.inf
+        self._dismiss_standby()
         if self._among is None or not self._among.withdraw(self):
             self._soon(self._cancel)
 
@@ -191,22 +219,27 @@ class KeptLease:
             except ClientClosedError:
                 return
             except KvorumError as problem:  # the alarm ends the block if this lasts too long
-                self._refusal = f"; {problem}" if isinstance(problem, CertificateRefusedError) else ""
+                is_refused = isinstance(problem, CertificateRefusedError | PermissionDeniedError)
+                self._refusal = f"; {problem}" if is_refused else ""
             await asyncio.sleep(self._plan_renewal() - self._loop.time())
 
     async def renew(self) -> None:
         """Reset the lease to its full time to live. Raises LeaseNotFoundError if the lease has ended."""
         self._notice_stall()
-        sent, between_s = self._loop.time(), self._ttl / RENEWALS
-        self._due = sent + self._ttl - between_s  # the call ends by then, unless this process stalls
+        sent, times = self._loop.time(), self._times()
+        self._due = sent + times["timeout_s"]  # the call ends by then, unless this process stalls
         try:
-            # Half of the time between two renewals for one node: another one takes over if the leader hangs.
-            await self._client.renew_lease(self.id, timeout_s=self._ttl - between_s, attempt_s=between_s / 2)
+            await self._client.renew_lease(self.id, **times)
         finally:
             self._notice_stall()
             self._due = math.inf
         self._sent, self._refusal = max(self._sent, sent), ""
         self._set_alarm(self._end)
+
+    def _times(self) -> dict[str, float]:
+        """Half of the time between two renewals for one node: another one takes over if the leader hangs."""
+        between_s = self._ttl / RENEWALS
+        return {"timeout_s": self._ttl - between_s, "attempt_s": between_s / 2}
 
     def _set_alarm(self, when: float) -> None:
         """Hear of the time until which it is certain to last."""

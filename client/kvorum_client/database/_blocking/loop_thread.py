@@ -86,6 +86,7 @@ class _Interrupted:
     def __init__(self, loop: asyncio.AbstractEventLoop, spare: LoopThread) -> None:
         self.loop = loop
         self.spare: inline.Host | None = spare
+        self.standby: inline.Host = spare
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         work.close()
@@ -117,6 +118,7 @@ class LoopThread:
         return None if beside_gevent.is_patched() else self._selector
 
     def _run(self) -> None:
+        inline.here.runs = self
         asyncio.set_event_loop(self.loop)
         self.loop.run_forever()
 
@@ -155,8 +157,14 @@ class LoopThread:
         return inline.run(work, self._interrupted if self.loop is asyncio._get_running_loop() else self)  # noqa: SLF001 - `is_current`, which would cost every call
 
     @functools.cached_property
+    def standby(self) -> LoopThread:
+        """A second loop without code of the program: for finalizers, and for leases while this one is blocked."""
+        made: LoopThread = vars(self).setdefault("standby", sheltered(LoopThread))  # two threads may ask at once
+        return made
+
+    @functools.cached_property
     def _interrupted(self) -> _Interrupted:
-        return _Interrupted(self.loop, sheltered(LoopThread))
+        return _Interrupted(self.loop, self.standby)
 
 
 _lock = threading.Lock()

@@ -7,7 +7,6 @@ import contextlib
 import inspect
 import itertools
 import math
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -25,6 +24,7 @@ from kvorum_client.tasks._stored import errors, joins, steps
 from kvorum_client.tasks._stored.records import JobInfo, Outcome, current
 from kvorum_client.tasks._stored.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
+from kvorum_idl import _clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -169,6 +169,7 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
+        self._db.client._caller.refusals.was_served = True  # noqa: SLF001 - the claim was, so a refusal may pass
         tries, calls = itertools.count(self._claim.is_repeated), itertools.count()
 
         async def body(tr: AsyncTransaction) -> Outcome:
@@ -227,7 +228,7 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
     if _is_late(claim):
         return steps.RETURNED
     bridge = Bridge(app.db)
-    attempt = _Attempt(app, claim, bridge.db, time.monotonic)
+    attempt = _Attempt(app, claim, bridge.db, _clock.monotonic)
     if attempt.task is not None and attempt.task.is_async:
         return bridge.call(arun_job(app, claim, bridge.db, on_failure))
     with (

@@ -7,7 +7,6 @@ import contextlib
 import signal
 import sys
 import threading
-import time
 import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
@@ -16,6 +15,7 @@ from kvorum_client._toolkit import around_write
 from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
 from kvorum_client.toolkit import monotonic
+from kvorum_idl import _clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -73,7 +73,7 @@ class SoftTimeout(Stopwatch):
     """That of one attempt. It runs only during `call` or `acall`, so it never interrupts a hook or the commit."""
 
     def __init__(self, seconds: float, job: JobInfo, *, is_async: bool) -> None:
-        super().__init__(seconds, monotonic if is_async else time.monotonic)
+        super().__init__(seconds, monotonic if is_async else _clock.monotonic)
         self._job = job
         self._is_armed = False
         """The task runs, and has not been interrupted yet."""

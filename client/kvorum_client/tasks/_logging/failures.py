@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import logging
 import sys
+from functools import partial
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum_client._toolkit import log_thread
 from kvorum_client.tasks._logging import logs
 from kvorum_client.tasks._logging.scopes import sentry_scope, tell_sentry
 from kvorum_client.tasks._stored import steps
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import Outcome, Record, Stack
@@ -61,10 +64,17 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
     """
     if outcome.kind != "failed" or outcome.logged:
         return outcome
+    tell = partial(_tell, dict(record), outcome, problem, served if app is None else app, wall())
+    if problem is not None or not log_thread.hand_over(tell):  # an error tracker may block, as a log does
+        tell()
+    return outcome._replace(logged=True)
+
+
+def _tell(record: Record, outcome: Outcome, problem: BaseException | None, app: object, failed_at: float) -> None:
     with sentry_scope(record) if problem is None else contextlib.nullcontext():
         failure = Failure(record, outcome, _stand_in(outcome) if problem is None else problem)
-        report = getattr(served if app is None else app, "report_dead_letter", None)
-        token = logs.subject.set(record["id"])
+        report = getattr(app, "report_dead_letter", None)
+        token = logs.subject.set((record["id"], failed_at))
         try:
             if is_last := steps.pause_s(record, outcome) is None:
                 tell_sentry(failure.problem)
@@ -73,7 +83,6 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
             sys.excepthook(*sys.exc_info())
         finally:
             logs.subject.reset(token)
-    return outcome._replace(logged=True)
 
 
 def _stand_in(outcome: Outcome) -> BaseException:

@@ -10,7 +10,7 @@ from kvorum_client.tasks._stored.records import current
 
 FORMAT: Final = "%(asctime)s %(levelname)s %(name)s [%(kvorum_job)s] %(message)s"
 
-subject: Final = ContextVar("the id of the job that a record outside of its task is about", default="-")
+subject: Final = ContextVar("the id of a job whose failure is logged, and the time of that", default=("-", 0.0))
 
 
 def name_jobs() -> None:
@@ -19,7 +19,10 @@ def name_jobs() -> None:
 
     def with_job(*arguments: Any, **options: Any) -> logging.LogRecord:
         record, job = make(*arguments, **options), current.get()
-        record.kvorum_job = job.id if job else subject.get()
+        failed, failed_at = subject.get()
+        record.kvorum_job = job.id if job else failed
+        if failed_at and not job:  # the log may have stalled since
+            record.created, record.msecs = failed_at, float(int(failed_at % 1 * 1000))
         return record
 
     if getattr(make, "__module__", None) != __name__:

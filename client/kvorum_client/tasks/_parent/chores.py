@@ -9,7 +9,7 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client import KvorumError, WatchRange
+from kvorum_client import KvorumError, TooLargeError, WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks._logging.drops import log_drops
@@ -88,8 +88,11 @@ class Chores:
 
         try:
             due, dropped = await self._client.run(chore)
-        except KvorumError:
-            raise
+        except KvorumError as problem:
+            if name[0] != "schedule" or not isinstance(problem, TooLargeError):
+                raise
+            log.error("this worker cannot run the schedule %r, and waits a minute: %s", name[1], problem)  # noqa: TRY400 - no fault of the code
+            return jobs.wall() + CLOCK_S
         except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
             log.exception(
                 "the chore %r has met a value that it cannot read, and waits a minute", " ".join(name).strip()

@@ -13,7 +13,7 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum_client._toolkit import Outage
+from kvorum_client._toolkit import PAUSE_S_MAX, Outage
 from kvorum_client.database import (
     ConflictError,
     KeptLease,
@@ -34,7 +34,7 @@ from kvorum_client.tasks._parent.line import Line
 from kvorum_client.tasks._parent.slots import AHEAD_S, Held, Rules, Slots
 from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.records import Claim, Outcome
-from kvorum_client.tasks._stored.store import PAGE, Store
+from kvorum_client.tasks._stored.store import BATCH_BYTES, PAGE, Store
 from kvorum_client.toolkit import LEASE_TTL, holder_name, monotonic, ttl_of
 
 if TYPE_CHECKING:
@@ -271,14 +271,24 @@ class Engine:
         while True:
             try:
                 await step()
-            except TooLargeError:  # the cluster's limits are lower than usual
-                if not self._store.batch_bytes:
+            except TooLargeError as problem:  # the cluster's limits are lower than usual
+                if not self.ready.is_set():
                     raise
-                self._store.batch_bytes //= 2
+                await self._shrink_batches(problem)
             except KvorumError as problem:
                 if not (outage.waits_out(problem) or isinstance(problem, LeaseNotFoundError)):
                     raise
                 await asyncio.sleep(outage.pause_s(problem))
+
+    async def _shrink_batches(self, problem: TooLargeError) -> None:
+        """For a minute: the limits may be raised, and the jobs may get smaller."""
+        store = self._store
+        if store.batch_bytes == BATCH_BYTES:
+            asyncio.get_running_loop().call_later(60, setattr, store, "batch_bytes", BATCH_BYTES)
+        elif not store.batch_bytes:
+            self._warn("the worker waits, because a commit is too large even for one job: %s", problem)
+            await asyncio.sleep(PAUSE_S_MAX)
+        store.batch_bytes //= 2
 
     def _warn(self, text: str, *arguments: object) -> None:
         if monotonic() > self._warned_at.get(text, -math.inf) + 60:

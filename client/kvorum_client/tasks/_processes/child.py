@@ -8,11 +8,11 @@ import os
 import pickle
 import sys
 import threading
-import time
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import log_thread
 from kvorum_client.database import Database, connect_async
 from kvorum_client.tasks._api.hooks import StartHookError
 from kvorum_client.tasks._attempt import stacks
@@ -22,6 +22,8 @@ from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._processes.reports import Reports
 from kvorum_client.tasks._stored import steps
 from kvorum_client.toolkit import Bridge
+from kvorum_idl._clock import monotonic as shared_clock
+from kvorum_idl._clock import steady
 
 if TYPE_CHECKING:
     import socket
@@ -40,9 +42,6 @@ A job comes as its claim, and the `shared_clock` time by which an async job must
 """
 PING: Final = 0
 """The number of a message that a child answers as soon as it is free."""
-
-shared_clock: Final = partial(time.clock_gettime, time.CLOCK_MONOTONIC) if sys.platform != "win32" else time.monotonic
-"""The same in all processes."""
 
 _number: Final[ContextVar[int]] = ContextVar("number of the claim")
 
@@ -90,15 +89,15 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
     with contextlib.suppress(ConnectionError):
         kind = line.recv(1)
     hooks = app._hooks.process(guarded=True) if kind else contextlib.nullcontext()  # noqa: SLF001 - of this package
-    with child.telling_failed_start(), hooks, contextlib.suppress(EOFError, ConnectionError):
+    patience = log_thread.patient(log_thread.FLUSH_S)  # long, since the next job may kill this process
+    with patience, child.telling_failed_start(), hooks, contextlib.suppress(EOFError, ConnectionError):
         if kind != ASYNC:
             child.run_blocking()
         elif isinstance(source, Database):  # its transactions belong to the client's loop
             Bridge(source).call(child.run_async(source.db))
         else:
-            assert source is None or isinstance(source, str)
-            runner = asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)
-            runner.run(child.run_connected(source))
+            runner = asyncio.Runner(loop_factory=lambda: steady(asyncio.SelectorEventLoop()))
+            runner.run(child.run_connected(app.connection._url))  # noqa: SLF001 - of this package
             runner.close()  # not after an exception: the other jobs would be cancelled, and charged with that
     if trace := sys.modules.get("opentelemetry.trace"):
         getattr(trace.get_tracer_provider(), "force_flush", bool)()

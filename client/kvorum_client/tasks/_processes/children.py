@@ -16,6 +16,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import log_thread
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._attempt import stacks
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch, options_for, timed_out
@@ -62,7 +63,7 @@ async def _blocks_in_a_read(child: Link, job: Answer, stopwatch: Stopwatch) -> b
 def _logged(claim: Claim, outcome: Outcome, began: float) -> Outcome:
     if outcome.kind in ENDS:
         record = claim.record
-        with contextlib.suppress(Exception):  # a filter of the program's log must not fail the job
+        with contextlib.suppress(Exception), log_thread.patient(0):  # a factory of records must not fail the job
             log.info("job %s of %s has ended after %.3f s", record["id"], record["task"], monotonic() - began)
     return outcome
 

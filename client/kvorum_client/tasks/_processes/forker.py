@@ -17,10 +17,11 @@ import signal
 import socket
 import struct
 import sys
-import time
 import traceback
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
+
+from kvorum_idl import _clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -179,7 +180,7 @@ class _Server:
                         self._reap()
                     elif birth := self._obey():
                         return birth
-                for pid in [pid for pid, deadline in self._dying.items() if deadline < time.monotonic()]:
+                for pid in [pid for pid, deadline in self._dying.items() if deadline < _clock.monotonic()]:
                     del self._dying[pid]
                     _kill_family(pid)
                     os.kill(pid, signal.SIGKILL)
@@ -244,7 +245,7 @@ class _Server:
                 others = _family(pid) - {pid}  # while the child lives, they are all below it
                 os.kill(pid, _DUMP)
                 _kill_each(others)
-                self._dying[pid] = time.monotonic() + _DUMP_S
+                self._dying[pid] = _clock.monotonic() + _DUMP_S
 
     def _be_child(self, line: socket.socket, dump: int, others: list[socket.socket]) -> None:
         os.setsid()

@@ -12,6 +12,8 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_idl import _clock
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -45,8 +47,8 @@ class Started:
         """At the job's end: if anything still runs, tell ``left`` now, and ``clear`` once it has ended."""
 
         def wait() -> None:
-            end = time.monotonic() + THREADS_S
-            while self._is_running(stopped=stopped, threads=time.monotonic() < end):
+            end = _clock.monotonic() + THREADS_S
+            while self._is_running(stopped=stopped, threads=_clock.monotonic() < end):
                 time.sleep(POLL_S)
             tell("clear")
             if self._is_running(stopped=False):

@@ -104,11 +104,11 @@ class Program:
 
     def traits(self, app: Tasks) -> dict[str, object]:
         """What must be equal in the parent and in a child. A guess may miss what a script sets up before it works."""
+        always = {"tasks": sorted(app.tasks), "database": getattr(app.connection._url, "address", None)}  # noqa: SLF001 - of this package
         if not self.is_guessed:
-            return {"tasks": sorted(app.tasks)}
+            return always
         functions = {name: task.function for name, task in app.tasks.items() if inspect.isfunction(task.function)}
-        return {
-            "tasks": sorted(app.tasks),
+        return always | {
             "hooks": len(app.around),
             "threads": bool(lost_threads()),
             "log handlers": [type(each).__name__ for each in logging.root.handlers],

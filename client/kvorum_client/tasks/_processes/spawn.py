@@ -14,12 +14,11 @@ import importlib
 import logging
 import math
 import os
-import select
+import selectors
 import socket
 import subprocess
 import sys
 import traceback
-from time import monotonic
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.tasks._api.settings import UsageError
@@ -28,6 +27,7 @@ from kvorum_client.tasks._processes import child, forker
 from kvorum_client.tasks._processes.child import Messages
 from kvorum_client.tasks._processes.inherited import Inherited, flush_files, lost_threads
 from kvorum_client.toolkit import never_own
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -124,7 +124,8 @@ def _try(
     """Wait until the first child has imported the program, and compare what it has got."""
     ours, theirs = forker.socket_pair()
     messages, answers, deadline = Messages(ours), list[tuple[int, Any]](), monotonic() + most_s
-    with ours:
+    with ours, selectors.DefaultSelector() as selector:
+        selector.register(ours, selectors.EVENT_READ)
         try:
             with theirs:
                 socket.send_fds(server, [forker.ORDER.pack(forker.SPARE)], [theirs.fileno(), ours.fileno()])
@@ -134,7 +135,7 @@ def _try(
                 if monotonic() > deadline:
                     msg = f"a second import of the program has not ended within {most_s:g} s"
                     raise _TrialError(msg)
-                answers = messages.read() if select.select([ours], [], [], 0.1)[0] else []
+                answers = messages.read() if selector.select(0.1) else []
         except (EOFError, ConnectionError):
             answers = [(0, "its process has died")]
     if isinstance(found := answers[0][1], str):

@@ -13,7 +13,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._toolkit import transaction_beside
-from kvorum_client.database import ConflictError, KvorumError
+from kvorum_client.database import ConflictError, KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.schedules import (
@@ -286,9 +286,9 @@ class Runner:
         except ConflictError:
             if len(keys) == 1:
                 return AGAIN_S
-        except KvorumError:
-            raise
-        except _UNFIT as problem:  # its job cannot be stored
+        except (TooLargeError, *_UNFIT) as problem:  # its job cannot be stored
+            if isinstance(problem, KvorumError) and not isinstance(problem, TooLargeError):
+                raise
             if len(keys) == 1:
                 self._log(logging.ERROR, _CANNOT_RUN, self._store.parse(keys[0]).get("name"), problem)
                 return RETRY_S

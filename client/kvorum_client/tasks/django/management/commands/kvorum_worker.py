@@ -19,6 +19,7 @@ from django.utils.module_loading import autodiscover_modules
 from kvorum_client.database import KvorumError
 from kvorum_client.tasks import worker
 from kvorum_client.tasks._api.settings import queues_of
+from kvorum_client.tasks._logging import ending
 from kvorum_client.tasks._processes import spawn
 from kvorum_client.tasks.django import site_tasks, sql
 
@@ -61,7 +62,8 @@ class Command(BaseCommand):
             caches.close_all()
             is_script = self._called_from_command_line and "kvorum_worker" in sys.argv and Path(sys.argv[0]).is_file()
             load = _load_by_script if is_script else partial(_load_by_settings, backend, modules)
-            worker.work(app, worker.Settings.of(options), load=load)
+            with ending.of_command():
+                worker.work(app, worker.Settings.of(options), load=load)
         except (ImproperlyConfigured, worker.UsageError) as problem:
             raise CommandError(problem, returncode=2) from None
         except KvorumError as problem:
