@@ -24,9 +24,9 @@ _real: Final = BuiltinImporter.create_module(ModuleSpec("time", None))
 assert _real is not None
 BuiltinImporter.exec_module(_real)
 
-monotonic: Final[Callable[[], float]] = _real.monotonic
+monotonic: Final[Callable[[], float]] = _real.perf_counter  # time-machine 2 replaces the C function of `monotonic`
 """Real seconds; all processes of a machine read the same."""
-perf_counter: Final[Callable[[], float]] = _real.perf_counter
+perf_counter: Final = monotonic
 sleep: Final[Callable[[float], None]] = _real.sleep
 """Blocks the thread, also beside gevent."""
 _time_ns: Final[Callable[[], int]] = _real.time_ns
