@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import math
+import re
 import subprocess
+import time
 import urllib.error
 import urllib.parse
 import urllib.request
@@ -41,6 +43,18 @@ class Prometheus:
              f"--web.listen-address=127.0.0.1:{self._port}"],
             stdin=subprocess.DEVNULL, stdout=self._output, stderr=self._output, cwd=folder,
         )  # fmt: skip
+
+    def wait(self) -> None:
+        """Wait until it answers queries."""
+        deadline = time.monotonic() + 120
+        while True:
+            try:
+                self.query("up")
+            except OSError:
+                assert time.monotonic() < deadline, f"Prometheus does not answer; see {self._output.name}"
+                time.sleep(0.05)
+            else:
+                return
 
     def end(self) -> None:
         """Stop it; what it collected goes with the folder."""
@@ -94,6 +108,17 @@ class Prometheus:
             if not any(map(math.isfinite, self.query(substituted(expression, variables)))):
                 empty.append(f"{title}: {expression}")
         return empty
+
+
+def variables_of(namespace: str, job: str, *, range_s: int = 60, step_s: int = 5) -> dict[str, str]:
+    """The dashboard's variables for all pods of a cluster, in a graph with a point for each scrape."""
+    chosen = {"$namespace": namespace, "$job": job, "$pod": ".+"}
+    return chosen | {"$__range": f"{range_s}s", "$__interval": f"{step_s}s", "$__rate_interval": f"{4 * step_s}s"}
+
+
+def legend(target: Mapping[str, Any], labels: Mapping[str, str]) -> str:
+    """The name that Grafana gives to a series of a query."""
+    return re.sub(r"\{\{(\w+)}}", lambda found: labels.get(found[1], ""), target["legendFormat"]).strip()
 
 
 def substituted(expression: str, variables: Mapping[str, str]) -> str:

@@ -8,6 +8,7 @@ import pytest
 
 from cluster import monitoring
 from cluster.commands import not_yet, say, wait_until
+from cluster.prometheus import variables_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -50,7 +51,7 @@ def test_monitoring_prometheus_fills_every_panel_and_sees_leaders_deleted(
     given = monitoring.install(release)
     release.kubectl("exec", release.running()[0], "--", "python", "-c", QUEUE)
     running = writers(timeout_s=PATIENT_S)
-    variables = {"$namespace": release.namespace, "$job": "kvorum", "$pod": ".+", "$__rate_interval": "20s"}
+    variables = variables_of(release.namespace, "kvorum")
 
     with monitoring.watch(release, given, artifacts) as prometheus:
 

@@ -11,7 +11,7 @@ import yaml
 
 from cluster import monitoring
 from cluster.commands import not_yet, run, say, wait_until
-from cluster.prometheus import substituted
+from cluster.prometheus import legend, substituted, variables_of
 from cluster.release import CHART, ROOT
 from tests.support.markdown import code
 from tests.support.reader import COMMAND
@@ -73,22 +73,26 @@ def watched(release, clone):
 @pytest.mark.timeout(1800)
 def test_tour_prints_what_its_page_shows_and_loses_no_write(release, clone, watched, artifacts):
     """The page's own writer records the acknowledgements. Step 7 is checked in Prometheus, without Grafana."""
-    variables = {"$namespace": release.namespace, "$job": "kvorum", "$pod": ".+"}
     panels = {panel["title"]: panel for panel in watched.dashboard["panels"]}
-    started = time.time()
+    started = int(time.time())
 
-    def graph(title):
+    def shown_by(title):
+        """The values of each line or tile, by its name."""
         assert f"| {title} |" in PAGE
-        query = substituted(panels[title]["targets"][0]["expr"], variables)
-        points = {}
-        for series in prometheus.ask("query_range", query=query, start=started, end=time.time(), step=1)["result"]:
-            points.setdefault(series["metric"].get("pod"), []).extend(series["values"])
-        return {pod: [float(value) for _, value in sorted(values)] for pod, values in points.items()}
+        target, end = panels[title]["targets"][0], int(time.time())
+        variables = variables_of(release.namespace, "kvorum", range_s=end - started)
+        span = {"start": end if target.get("instant") else started, "end": end, "step": 5}
+        found = prometheus.ask("query_range", query=substituted(target["expr"], variables), **span)["result"]
+        return {legend(target, series["metric"]): [float(value) for _, value in series["values"]] for series in found}
 
-    def shows_the_leader():
-        query = substituted(panels["Leader"]["targets"][0]["expr"], variables)
-        tiles = prometheus.ask("query", query=query)["result"]
-        if [tile["metric"].get("pod") for tile in tiles if tile["value"][1] == "1"] != [release.leader()]:
+    def words_of(title):
+        words = panels[title]["fieldConfig"]["defaults"]["mappings"][0]["options"]
+        return {name: words.get(f"{value:g}", {}).get("text") for name, (value,) in shown_by(title).items()}
+
+    def tiles_show_health():
+        tiles = [words_of("Leader"), words_of("Pods"), words_of("Commits")]
+        pods = {f"kvorum-{ordinal}": "keeps up" for ordinal in range(3)}
+        if tiles != [{release.leader(): "leads"}, pods, {"commits": None}]:  # a rate, and neither idle nor stalled
             not_yet(str(tiles))
 
     with monitoring.watch(release, watched, artifacts) as prometheus:
@@ -97,12 +101,12 @@ def test_tour_prints_what_its_page_shows_and_loses_no_write(release, clone, watc
             say(f"$ {command}\n{printed}")
             assert [line for line in lines(shown) if line not in lines(printed)] == [], command
 
-        wait_until(shows_the_leader, "the dashboard shows the leader", 60)
-        assert len({term for terms in graph("Term per pod").values() for term in terms}) >= 3
+        wait_until(tiles_show_health, "the dashboard shows the leader, commits and three pods that keep up", 60)
+        assert len({term for terms in shown_by("Term per pod").values() for term in terms}) >= 3
         for title in ("Commit index per pod", "Applied index per pod"):
-            indexes = graph(title)
-            assert sorted(indexes) == [f"kvorum-{ordinal}" for ordinal in range(5)]
-            assert indexes["kvorum-0"][-1] > indexes["kvorum-0"][0]
+            indexes = shown_by(title)
+            assert set(indexes) - {"a pod does not answer"} == {f"kvorum-{ordinal}" for ordinal in range(5)}
+            assert indexes["kvorum-0"][-1] - indexes["kvorum-0"][0] > max(map(max, indexes.values())) / 2
 
     record = re.findall(r"(\d+) writes acknowledged, (\S+) lost", release.kubectl("logs", "writer"))
     assert {lost for _, lost in record} == {"0"}

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.prometheus import Prometheus, substituted
+from cluster.prometheus import Prometheus, legend, substituted, variables_of
 from tests.support.downloads import downloaded
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -29,11 +29,18 @@ pytestmark = [
 ]
 
 LEADER, BACKUP, LIMIT = "kvorum_raft_is_leader", "kvorum_last_backup_timestamp_seconds", "kvorum:backup_max_age:seconds"
+COMMIT, APPLIED, WRITES = "kvorum_raft_commit_index", "kvorum_raft_applied_index", "kvorum_raft_proposals_total"
+FIRST = 1_800_000_000_000_000
 HEALTHY = {
     "up": 1,
     'kvorum_build_info version="0.3.0"': 1,
     LEADER: (0, 1, 0),
-    "kvorum_raft_applied_index": 9,
+    "kvorum_raft_has_leader": 1,
+    COMMIT: lambda second: FIRST + 10 * second,
+    APPLIED: lambda second: FIRST + 10 * second,
+    f'{WRITES} result="committed"': lambda second: 4 * (second + HOUR),
+    f'{WRITES} result="timeout"': 0,
+    "kvorum_raft_proposals_pending": 0,
     'kvorum_raft_members type="voter"': 3,
     "kvorum_raft_voters_reachable": 3,
     "kvorum_raft_quorum_size": 2,
@@ -50,12 +57,14 @@ HEALTHY = {
     BACKUP: NOW - 2 * HOUR,
     LIMIT: 26 * HOUR,
 }
-"""Samples of three pods: one value for all, or one for each. None is absent."""
+"""Samples of three pods: one value for all, or one for each. None is absent. A function takes the seconds from now."""
 
 SURVIVES, AGE = "Failures the cluster survives", "Age of the last backup"
 PLACEMENT, MACHINES = "Placement of the voters", 'kvorum_placement_failures_survived domain="machine"'
 ON_A, ON_B = (f'kvorum_placement_critical domain="machine" name="{name}"' for name in "ab")
 NO_DATA = dict.fromkeys(TILES, "gray: no data")
+TWO_KEEP_UP = "green: k-0 keeps up; green: k-1 keeps up"
+NO_WRITES = {f'{WRITES} result="committed"': 7}
 SITUATIONS = {
     "healthy": (
         {},
@@ -67,10 +76,33 @@ SITUATIONS = {
             "Nodes up": "blue: 3",
             "Sick nodes": "green: cluster no sick node",
         }
-        | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"},
+        | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"}
+        | {"Commits": "green: 12.0 wr/s", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
+    ),
+    "idle": (
+        NO_WRITES | {COMMIT: FIRST, APPLIED: FIRST},
+        {"Commits": "blue: idle", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
+    ),
+    "writes wait": (NO_WRITES | {"kvorum_raft_proposals_pending": (0, 5, 0)}, {"Commits": "red: stalled"}),
+    "writes fail": (NO_WRITES | {f'{WRITES} result="timeout"': lambda s: s + HOUR}, {"Commits": "red: stalled"}),
+    "no writes without a leader": (NO_WRITES | {LEADER: 0}, {"Commits": "red: stalled"}),
+    "frozen": ({"up": (1, 1, 0)}, {"Commits": "green: 8.0 wr/s", "Pods": f"{TWO_KEEP_UP}; red: k-2 no answer"}),
+    "stuck": ({APPLIED: (FIRST, FIRST, FIRST - 700)}, {"Pods": f"{TWO_KEEP_UP}; orange: k-2 behind"}),
+    "scraped 30 s before the others": (
+        {APPLIED: (FIRST, FIRST, FIRST - 300)},
+        {"Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
+    ),
+    "cut off": ({"kvorum_raft_has_leader": (1, 1, 0)}, {"Pods": f"{TWO_KEEP_UP}; orange: k-2 no leader"}),
+    "empty": ({APPLIED: (FIRST, FIRST, 0)}, {"Pods": f"blue: k-2 empty; {TWO_KEEP_UP}"}),
+    "no pod": (
+        {"up": (1, 1, None), 'kvorum_build_info version="0.3.0"': (1, 1, None)},
+        {"Pods": f"{TWO_KEEP_UP}; red: a member missing"},
     ),
     "not scraped": (dict.fromkeys(HEALTHY), NO_DATA),
-    "all down": (dict.fromkeys(HEALTHY) | {"up": 0}, NO_DATA | {"Nodes up": "red: 0"}),
+    "all down": (
+        dict.fromkeys(HEALTHY) | {"up": 0},
+        NO_DATA | {"Nodes up": "red: 0", "Pods": "; ".join(f"red: k-{pod} no answer" for pod in range(3))},
+    ),
     "no leader": ({LEADER: 0}, {"Leader": "red: cluster no leader", SURVIVES: "red: not serving"}),
     "two leaders": ({LEADER: (1, 1, 0)}, {"Leader": "orange: k-0 one of several; orange: k-1 one of several"}),
     "one unreachable": ({"kvorum_raft_voters_reachable": 2}, {SURVIVES: "orange: 0"}),
@@ -100,7 +132,7 @@ SITUATIONS = {
     "left open": ({"kvorum_access_closed": 0}, {"Access": "red: open, should be closed"}),
     "meant to be open": ({"kvorum_access_closed": 0, "kvorum_access_closed_wanted": 0}, {"Access": "orange: open"}),
     "a node joins": ({"kvorum_access_closed": (1, 1, 0)}, {"Access": "green: closed"}),
-    "not formed": ({"kvorum_access_closed": 0, "kvorum_raft_applied_index": 0}, {"Access": "gray: no data"}),
+    "not formed": ({"kvorum_access_closed": 0, APPLIED: 0}, {"Access": "gray: no data"}),
     "old backup": ({BACKUP: NOW - 27 * HOUR}, {"Backups": "red: too old", AGE: "blue: 1 day, 3 hours"}),
     "no backup": ({BACKUP: 0}, {"Backups": "orange: none yet", AGE: "orange: never"}),
     "no archive": (
@@ -133,26 +165,49 @@ def _samples():
             name, *own = series.split()
             for pod, value in enumerate(values if isinstance(values, tuple) else [values] * 3):
                 labels = ",".join(['namespace="db"', f'job="{job}"', f'pod="k-{pod}"', *own])
-                if value is not None:
-                    yield f"{name}{{{labels}}} {value} {NOW}\n"
+                for second in (-60, 0) if value is not None else ():
+                    yield f"{name}{{{labels}}} {value(second) if callable(value) else value} {NOW + second}\n"
+
+
+START = NOW - NOW % 600 - 1800
+
+
+def _history():
+    """
+    Half an hour with 10 commits a minute, and a restore at minute 20. Each pod then has another address.
+
+    k-1 applies nothing from minute 5 on, and does not answer at minute 11. k-2 is empty until minute 3.
+    """
+    for minute in range(31):
+        for pod in range(3):
+            life, first = ("old", FIRST) if minute < 20 else ("new", FIRST + 2**40)
+            leaders = first + 10 * minute
+            index = {1: first + 50 if 5 < minute < 20 else leaders, 2: leaders * (minute >= 3)}.get(pod, leaders)
+            samples = {
+                "up": int((pod, minute) != (1, 11)),
+                f'kvorum_node_info cluster_id="{life if index else ""}"': 1,
+                COMMIT: index,
+                APPLIED: index,
+                "kvorum_raft_last_index": index,
+                "kvorum_raft_apply_lag_entries": 0 if index else leaders,
+            }
+            if pod == 0:
+                samples['kvorum_raft_peer_match_lag_entries peer="2"'] = leaders if minute < 3 else 1
+            for series, value in samples.items():
+                name, *own = series.split()
+                labels = ",".join(['namespace="db"', 'job="history"', f'pod="k-{pod}"', f'instance="{life}"', *own])
+                yield f"{name}{{{labels}}} {value} {START + 60 * minute}\n"
 
 
 @pytest.fixture(scope="module")
 def prometheus(tmp_path_factory):
     """It has each situation as a job."""
     folder = tmp_path_factory.mktemp("dashboard")
-    (folder / "samples").write_text("".join(_samples()) + "# EOF\n")
+    (folder / "samples").write_text("".join([*_samples(), *_history()]) + "# EOF\n")
     subprocess.run(["promtool", "tsdb", "create-blocks-from", "openmetrics", "samples", "tsdb"], cwd=folder, check=True)
     prometheus = Prometheus(folder, {})
     try:
-        deadline = time.monotonic() + 120
-        while True:
-            try:
-                prometheus.query("up")
-                break
-            except OSError:
-                assert time.monotonic() < deadline, (folder / "prometheus.out").read_text()
-                time.sleep(0.05)
+        prometheus.wait()
         yield prometheus
     finally:
         prometheus.end()
@@ -162,8 +217,20 @@ def _series(prometheus, title, job):
     for target in PANELS[title]["targets"]:
         query = substituted(target["expr"], {"$namespace": "db", "$job": job})
         for found in prometheus.ask("query", query=query, time=NOW)["result"]:
-            labels = {f"{{{{{name}}}}}": value for name, value in found["metric"].items()}
-            yield substituted(target["legendFormat"], labels), float(found["value"][1])
+            yield legend(target, found["metric"]), float(found["value"][1])
+
+
+def _lines(prometheus, title, step_minutes=1):
+    """The lines of a graph of the history, each with its values by minute."""
+    (target,) = PANELS[title]["targets"]
+    query = substituted(target["expr"], variables_of("db", "history", range_s=1800, step_s=60 * step_minutes))
+    found = prometheus.ask("query_range", query=query, start=START, end=START + 1800, step=60 * step_minutes)["result"]
+    lines = {
+        legend(target, line["metric"]): {(moment - START) // 60: float(value) for moment, value in line["values"]}
+        for line in found
+    }
+    assert len(lines) == len(found), "two lines have one name"
+    return lines
 
 
 def _tile(title, values):
@@ -181,11 +248,40 @@ def test_tiles_say_what_is_the_case(prometheus, grafana):
     assert {key: _tile(key[1], values) for key, values in zip(expected, shown, strict=True)} == expected
 
 
-def test_graphs_show_indexes_whole_and_states_by_name(grafana):
+@pytest.mark.parametrize("title", ["Commit index per pod", "Applied index per pod"])
+def test_graphs_of_indexes_count_from_the_start_of_the_range_or_from_a_restore(prometheus, title):
+    """A stopped pod stays level, and neither an empty pod nor a restore stretches the axis."""
+    lines = _lines(prometheus, title)
+    rise = lines["k-0"][19]
+
+    assert rise in {180, 190}  # Prometheus 3 leaves a range's first sample out
+    assert max(value for line in lines.values() for value in line.values()) == rise
+    assert [lines["k-1"][minute] for minute in (6, 19)] == [rise - 140] * 2
+    assert [line[30] for name, line in lines.items() if name.startswith("k-")] == [100] * 3
+    assert lines["a pod does not answer"] in ({11: 0}, {11: 0, 12: 0})
+
+
+def test_graphs_of_lags_leave_an_empty_pod_out(prometheus):
+    """Its lag is a whole index."""
+    assert set(_lines(prometheus, "Log entries that followers lack")["node 2"].values()) == {1}
+    assert set(_lines(prometheus, "Apply lag per pod")["k-2"].values()) == {0}
+
+
+def test_history_of_the_pods_names_each_trouble_also_between_two_points(prometheus):
+    """The points of a long time range are further apart than an outage lasts."""
+    lines = _lines(prometheus, "Pods that do not keep up")
+
+    assert set(lines) == {"none", "k-1 behind", "k-1 no answer", "k-2 empty"}
+    assert lines["k-2 empty"] == {0: 1, 1: 1, 2: 1}
+    assert min(lines["k-1 behind"]) == 7
+    assert _lines(prometheus, "Pods that do not keep up", step_minutes=10)["k-1 no answer"] == {20: 1}
+
+
+def test_graphs_show_numbers_whole_and_states_by_name(grafana):
     """Two indexes that differ look different."""
     expected = {(f"{what} per pod", 12_345_678): "12,345,678" for what in ("Term", "Commit index", "Applied index")}
     roles = re.findall(r'role="(\w+)"}\) \* (\d)', PANELS["Role"]["targets"][0]["expr"])
-    expected |= {("Role", int(number)): role for role, number in roles} | {("Links up", 0): "down"}
+    expected |= {("Role", int(number)): role for role, number in roles}
 
     shown = grafana([(title, [("k-0", value)]) for title, value in expected])["shown"]
 

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import kvorum
-from cluster.prometheus import Prometheus, substituted
+from cluster.prometheus import Prometheus, substituted, variables_of
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import ConnectionLost, atomic_set, get, set_key
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from tests.support.harness import Cluster, Node
 
 FILES = Path(__file__).resolve().parents[3] / "helm/kvorum/files"
-VARIABLES = {"$namespace": "db", "$job": "kvorum", "$pod": ".+", "$__rate_interval": "10s"}
+VARIABLES = variables_of("db", "kvorum", step_s=3)
 
 pytestmark = pytest.mark.needs("prometheus")
 

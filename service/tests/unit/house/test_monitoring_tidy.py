@@ -91,16 +91,17 @@ def test_dashboard_asks_for_metrics_that_exist() -> None:
     assert _unknown_metrics((FILES / "dashboard.json").read_text(encoding="utf-8")) == set()
 
 
-def test_dashboard_begins_with_leader_term_commit_and_applied() -> None:
-    """Who looks at night sees first who leads, in which term, and how far each pod is."""
-    first = [panel["targets"][0]["expr"].split("{")[0] for panel in _panels()[:4]]
+def test_dashboard_answers_the_first_questions_on_its_first_screen() -> None:
+    """Who leads, whether commits flow, whether every pod keeps up, and how many failures the cluster survives."""
+    first = {panel["title"] for panel in _panels() if panel["gridPos"]["y"] + panel["gridPos"]["h"] <= 18}
 
-    assert first == [
-        "kvorum_raft_is_leader",
-        "kvorum_raft_term",
-        "kvorum_raft_commit_index",
-        "kvorum_raft_applied_index",
-    ]
+    assert first >= {"Leader", "Commits", "Pods", "Failures the cluster survives"}
+    assert first >= {"Term per pod", "Commit index per pod", "Applied index per pod"}
+
+
+def test_dashboard_describes_every_panel() -> None:
+    """Grafana shows the description beside the title."""
+    assert [panel["title"] for panel in _panels() if not panel.get("description", "").strip()] == []
 
 
 def test_dashboard_panels_are_in_order() -> None:
