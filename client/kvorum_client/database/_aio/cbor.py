@@ -126,10 +126,13 @@ def _write_datetime(encoder: Any, value: datetime) -> None:
 
 def _write_other(encoder: Any, value: object) -> None:
     """The library knows one class of dates, but under freezegun there are two."""
-    if not isinstance(value, date):
+    if isinstance(value, datetime):
+        _write_datetime(encoder, value)
+    elif isinstance(value, date):
+        encoder.encode_date(value)
+    else:
         msg = f"cannot encode type {type(value)}"
         raise TypeError(msg)
-    (_write_datetime if isinstance(value, datetime) else type(encoder).encode_date)(encoder, value)
 
 
 def _write_decimal(encoder: Any, value: Decimal) -> None:
