@@ -30,8 +30,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/_connections/connection.py",
         "client/kvorum_client/_topology/leader.py",
         "client/kvorum_client/_connections/pool.py",
-        "client/kvorum_client/_connections/dials.py",
-        "client/kvorum_client/_topology/placement.py",
+        "client/kvorum_client/_connections/dialling.py",
+        "client/kvorum_client/_connections/watching.py",
         "client/kvorum_client/_topology/waiting.py",
         # A lease keeps the task that renews it, and ends it with its block; so does a block in another thread.
         "client/kvorum_client/database/_blocking/blocking.py",
