@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 _MOVES: Final = (  # the former package, the room, and the modules that moved
     ("", "._base", "arguments counters inline interrupts lookup retry"),
     ("", "._connections", "connection line pool structs tls tokens wire"),
-    ("", "._topology", "identity leader survey waiting"),
+    ("", "._core", "identity survey"),
+    ("", "._topology", "leader waiting"),
     ("", "._calls", "batches calls direct inquiries moments sessions starts watch"),
     ("", "._transactions", "atomic attempts contention overlay transaction"),
     ("", "._api", "client inspection notation past reads"),

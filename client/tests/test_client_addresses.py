@@ -15,7 +15,6 @@ import kvorum_idl
 from kvorum_client import KvorumClient, Tls, Token, UnavailableError
 from kvorum_client._connections import connection
 from kvorum_client._connections.dialling import connect_tcp
-from kvorum_client._connections.dials import Lateness
 from kvorum_client._connections.tls import connect_tls
 from tests.support.waiting import eventually
 
@@ -200,15 +199,6 @@ async def test_dropped_client_turns_to_the_members_if_its_address_refuses(nodes)
         await asyncio.sleep(0.2)
 
         assert nodes[0].connections
-
-
-async def test_late_timers_add_patience_for_a_while(idle_time):
-    """A program without processor time would otherwise take every node for silent."""
-    lateness = Lateness()
-    assert lateness.note(now()) == 0
-    assert lateness.note(now() - 0.1) > 0.5
-    await asyncio.sleep(4)
-    assert lateness.note(now()) < 0.01
 
 
 async def test_slow_handshake_outlasts_its_callers(nodes):

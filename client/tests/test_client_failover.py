@@ -535,7 +535,7 @@ async def test_client_close_fails_what_is_in_flight_and_leaves_no_task(nodes):
     nodes[0].on("setKey", hang)
     nodes[0].on("get", hang)
     before = asyncio.all_tasks()
-    client = KvorumClient([nodes[0].endpoint])
+    client = KvorumClient([nodes[0].endpoint], in_flight_max=1)  # the node answers a connection's calls in turn
     write = asyncio.create_task(client.set(b"k", b"v"))
     read = asyncio.create_task(client.get(b"k"))
     while not nodes[0].count("setKey") or not nodes[0].count("get"):

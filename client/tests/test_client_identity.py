@@ -9,7 +9,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, Token, UnavailableError
-from kvorum_client._topology.identity import Identity
+from kvorum_client._core.identity import Identity
 
 OURS, OTHER = "0a" * 16, "0b" * 16
 UNAVAILABLE = {"success": False, "error": "later", "error_code": "UNAVAILABLE"}
@@ -50,7 +50,7 @@ async def test_foreign_node_gets_nothing_but_the_question_who_it_is(nodes, tell,
             lambda: anext(client.watch(from_version=1)),
             lambda: client.get("k"),
         ):
-            foreign_pool.rest_until = 0.0  # or it would not even be looked at
+            foreign_pool.address.rest_until = 0.0  # or it would not even be looked at
             await call()
         await given.stop()
         with pytest.raises(UnavailableError):

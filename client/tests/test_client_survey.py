@@ -10,8 +10,8 @@ import pytest
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, OutcomeUnknownError, UnavailableError
 from kvorum_client._base.retry import Backoff
+from kvorum_client._core.survey import Survey
 from kvorum_client._topology import waiting
-from kvorum_client._topology.survey import Survey
 from tests.support.waiting import eventually
 
 VOTERS = ("a:1", "b:1", "c:1")

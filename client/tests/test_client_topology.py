@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
+from random import Random
 
 import pytest
 
 from kvorum_client import Member, NodeStatus
 from kvorum_client._calls.fence import FENCES
-from kvorum_client._topology.core import Address, Fault, Topology, Use
+from kvorum_client._core.address import Address, Lateness
+from kvorum_client._core.topology import Fault, Topology, Use
 
 A, B, C = OWN = ("a:1", "b:1", "c:1")
 SERVICE = "service:1"
@@ -25,7 +28,8 @@ def said(node_id, at=None, *, leader=0, term=1, applied=10, commit=10, unheard=(
 def step(topology, now, watched=()):
     """Do what the monitor does, and give the questions."""
     for endpoint in topology.wanted(now, watched):
-        topology.addresses.setdefault(endpoint, Address(given=False))
+        if endpoint not in topology.addresses:
+            topology.discovered(endpoint)
     asked = topology.questions(now, watched)
     topology.decide(now)
     return asked
@@ -48,7 +52,7 @@ def after_round(topology, now, *statuses, troubled=True):
 
 def calm(given=OWN, statuses=None, **options):
     """A client that has asked its addresses at the time 0. Node 0 leads."""
-    topology = Topology(given, refresh_s=5, interval_s=0.1, **options)
+    topology = Topology(given, Random(1), refresh_s=5, interval_s=0.1, **options)
     return after_round(topology, 0, *(statuses or map(said, range(3))), troubled=False)
 
 
@@ -206,6 +210,7 @@ def test_connections_through_one_address_are_judged_by_their_nodes():
 def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes):
     """The last reply came at the time 10. The probes ask nobody else."""
     topology, asked_at = calm(), []
+    answer(topology, 9, said(1))
     for now in (10 - gap_s, 10):
         topology.heard(B, 1, now)
         topology.changed(1, now)
@@ -223,12 +228,13 @@ def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes)
     ids=["idle", "at work", "after a minute", "before an upgrade"],
 )
 def test_idle_program_goes_without_most_rounds(now, calls, cluster_version, asks):
-    """Its calls go on trusting the leader."""
+    """Its calls go on trusting the leader, and one node tells it the members."""
     topology = calm(statuses=[said(n, cluster_version=cluster_version) for n in range(3)])
-    topology.called(calls, now)
+    topology.addresses[A].replies = calls
+    topology.catch_up(now)
     topology.keep_up(now)
 
-    assert step(topology, now) == ([*OWN] if asks else [])
+    assert step(topology, now) == ([*OWN] if asks else [A])
     assert topology.trusted_until == now + 5
 
 
@@ -236,6 +242,7 @@ def test_idle_program_goes_without_most_rounds(now, calls, cluster_version, asks
 def test_waiter_that_has_just_had_its_turn_probes_soon(turn_at, probe_at):
     """So a frozen leader delays a busy lock no longer than the election."""
     topology = calm()
+    answer(topology, 9, said(0))
     topology.changed(0, turn_at)
     topology.heard(A, 0, 10)
     topology.placed(0, 10)
@@ -248,7 +255,7 @@ def test_given_address_that_has_failed_is_asked_once_more_without_a_call():
     topology = calm([SERVICE], [said(0, SERVICE)])
     service = topology.addresses[SERVICE]
     topology.heard(SERVICE, 0, 1)
-    service.failed, service.rest_until = True, 10.05
+    service.failures, service.rest_until = 1, 10.05
     assert step(topology, 10) == list(OWN)
     answer(topology, 10, *map(said, range(3)))
 
@@ -259,12 +266,63 @@ def test_given_address_that_has_failed_is_asked_once_more_without_a_call():
     assert (topology.wake_at(10.06, ()), step(topology, 11)) == (float("inf"), [])
 
 
-def test_nothing_is_asked_without_a_call_or_a_watch():
+def test_nothing_is_asked_through_a_service_without_a_call_or_a_watch():
     """Nor is a single node probed, since its watches have nowhere else to go."""
-    alone = calm([A], [said(0, members=said(0).members[:1])])
+    idle = calm([SERVICE], [said(0, SERVICE)])
+    alone = calm([SERVICE], [said(0, SERVICE, members=said(0).members[:1])])
 
-    assert step(calm(), 100) == step(alone, 100, [0]) == []
-    assert calm().wake_at(100, ()) == alone.wake_at(100, [0]) == float("inf")
+    assert step(idle, 100) == step(alone, 100, [0]) == []
+    assert idle.wake_at(100, ()) == alone.wake_at(100, [0]) == math.inf
+
+
+def asked_while_idle(topology, answering, until):
+    """The questions of a program without calls, with their times. The addresses ``answering`` give their status."""
+    asked, now = [], 0
+    while (now := topology.wake_at(now, ())) < until:
+        while questions := step(topology, now):
+            asked += [(now, endpoint) for endpoint in questions]
+            for endpoint in questions:
+                if endpoint in answering:
+                    answer(topology, now, said(OWN.index(endpoint)))
+                else:
+                    topology.ended(endpoint, now, answered=False)
+    return asked
+
+
+@pytest.mark.parametrize(
+    ("given", "answering", "asked"),
+    [
+        (OWN, OWN, [(5, A), (10, B), (15, C)]),
+        ([B], OWN, [(5, B), (10, B), (15, B)]),
+        (OWN, [B, C], [(5, A), (5, B), (10, C), (15, B)]),
+        (OWN, [], [(5, A), (5, B), (5, C), (10, A), (15, B)]),
+    ],
+    ids=["in turn", "one node's address", "one is silent", "all are silent"],
+)
+def test_client_that_was_given_nodes_asks_one_for_the_members(given, answering, asked):
+    """Without any call. An outage does not make it ask more often."""
+    topology = calm(given, [said(OWN.index(each)) for each in given])
+
+    assert asked_while_idle(topology, answering, until=16) == asked
+
+
+def test_call_through_a_service_asks_for_the_members_once():
+    """The address may be another name of a node."""
+    status = said(0, SERVICE, cluster_version=FENCES)
+    topology = calm([SERVICE], [status])
+    topology.keep_up(20)
+    assert step(topology, 20) == [SERVICE]
+
+    answer(topology, 20, status)
+    assert topology.wake_at(20, ()) == math.inf
+
+
+def test_overloaded_cluster_is_not_asked_for_its_members():
+    """The question might need a handshake."""
+    topology = calm()
+    topology.overloaded(7)
+
+    assert asked_while_idle(topology, OWN, until=8) == [(7, A)]
 
 
 @pytest.mark.parametrize(
@@ -279,7 +337,7 @@ def test_watch_that_wants_the_leader_moves_to_each_leader_once(placed_for, node_
 def test_silence_of_an_overloaded_cluster_is_borne_for_a_while(now, is_lost, looks):
     """A broken connection still begins a round at once."""
     topology = calm(statuses=[said(n, cluster_version=FENCES) for n in range(3)])
-    topology.busy_until = 12
+    topology.overloaded(12)
     if is_lost:
         topology.refused(A)
 
@@ -322,3 +380,50 @@ def test_watches_leave_after_an_election_only_if_a_new_status_shows_a_fault(stat
 
     topology.probe_told(status, 10.01)
     assert topology.leaves(SERVICE, 2, Use.WATCH, 10.01) == leaves
+
+
+def test_late_timers_add_patience_for_a_while():
+    """A program without processor time would otherwise take every node for silent."""
+    lateness = Lateness()
+    lateness.note(10, 10)
+    assert lateness.delay_s(10) == 0
+
+    lateness.note(10, 10.1)
+    assert lateness.delay_s(10.1) > 0.5
+    assert lateness.delay_s(14) < 0.01
+
+
+@pytest.mark.parametrize("jump_s", [1, 600, 2e9, 1e300, -1, -600, -2e9])
+def test_jump_of_the_clock_leaves_no_lateness_behind(jump_s):
+    """A timer fires beyond the jump, and the next one after the clock has returned."""
+    lateness = Lateness()
+    lateness.note(100, 100 + jump_s)
+    assert 0 <= lateness.delay_s(100 + jump_s) <= 2
+    assert lateness.delay_s(100) == 0
+
+    lateness.note(100, 100)
+    assert lateness.delay_s(100 + abs(jump_s)) == 0
+
+
+@pytest.mark.parametrize(
+    ("facts", "dials", "after_s"),
+    [
+        ({}, {}, 0.25),
+        ({}, {"accepted": True}, 0.25),
+        ({}, {"accepted": True, "reached": True}, 1.5),
+        ({}, {"under_way": 3}, None),
+        ({"only_node": 1}, {}, 0.25),
+        ({"only_node": 1}, {"accepted": True}, 1.5),
+        ({"only_node": 1, "answered_at": 0}, {}, None),
+        ({"handshake_s": 0.2, "paced_until": 11}, {}, 0.8),
+        ({"handshake_s": 0.2, "paced_until": 9}, {}, 0.25),
+        ({"rush_until": 11}, {}, 1.5),
+    ],
+)
+def test_dial_is_joined_only_if_another_may_get_further(facts, dials, after_s):
+    """Later where handshakes are slow, and never where the address has led to its only node."""
+    address = Address(SERVICE, True, Random(1), Lateness(), **facts)
+    dials = {"accepted": False, "reached": False, "under_way": 0} | dials
+
+    moments = (0.2, 0.25, 0.7, 0.8, 1.4, 1.5, 60)
+    assert next((each for each in moments if address.redials(each, 10, **dials)), None) == after_s

@@ -28,6 +28,7 @@ from kvorum_client.errors import (
     TransactionTooOldError,
     UnavailableError,
 )
+from kvorum_idl._clock import steady
 from kvorum_idl.methods import CallKind
 
 
@@ -108,7 +109,7 @@ class Deadline:
     def __init__(self, seconds: float, attempt_s: float = math.inf) -> None:
         self.attempt_s = attempt_s
         """How long one node may take to answer, if that is less than usual."""
-        self.loop = asyncio.get_running_loop() if here.host is None else here.host.loop
+        self.loop = steady(asyncio.get_running_loop()) if here.host is None else here.host.loop
         self.begun = self.loop.time()
         try:
             self.at = self.begun + seconds

@@ -29,7 +29,6 @@ class Backoff:
 
 
 # --- waiting for an answer ---
-
 USUAL_REPLY_S: Final = 0.05
 """Most replies come within this time, so waiting for one is cheaper than a second connection or another thread."""
 STATUS_OVERDUE_S: Final = 0.2
@@ -44,9 +43,10 @@ MOVE_WATCHES_S: Final = 2 * STATUS_OVERDUE_S
 """Watches and dials leave after a question has had no answer for so long. They lose no work when they move."""
 MOVE_CALLS_S: Final = STATUS_OVERDUE_S + SUSPECT_S
 """The same for calls: the status is overdue, and the silence after that is suspect by itself."""
+LATENCY_CALLS: Final = 16
+"""The latency of a node is the average over so many reads."""
 
 # --- excuses for silence ---
-
 USUAL_LATENESS_S: Final = 0.01
 """Timers are this late on a loop that is well."""
 SLOW_HANDSHAKE_S: Final = 1.0
@@ -55,7 +55,6 @@ EXCUSE_S: Final = 2 * SLOW_HANDSHAKE_S
 """The longest silence that one excuse explains: slow handshakes, a late event loop, or overload."""
 
 # --- asking ---
-
 REFRESH_S: Final = 5.0
 """How old the list of members may be, as the guarantees promise. A program's activity is measured over this time."""
 IDLE_S: Final = 60.0
@@ -72,7 +71,6 @@ MEMBER_GONE_S: Final = 3.0
 """Members speak to each other at least once a second. One that nobody has heard for this long is not there."""
 
 # --- dialling ---
-
 HANDSHAKE_LIMIT_S: Final = 5.0
 """A node ends a handshake after this time. So no dial gains from a longer life, and no rush lasts longer."""
 REDIAL_S: Final = USUAL_REPLY_S + STATUS_OVERDUE_S
@@ -81,7 +79,6 @@ REACHED_REDIAL_S: Final = SLOW_HANDSHAKE_S + SUSPECT_S
 """The same for a dial that has reached a node, which may only be busy with handshakes."""
 
 # --- trying again ---
-
 RETRY: Final = Backoff()
 """Between the attempts of a call or a watch, and between the dials for watches."""
 GIVEN_REST: Final = Backoff(first_s=0.05, longest_s=2.0)

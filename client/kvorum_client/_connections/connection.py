@@ -17,6 +17,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
+from kvorum_client._base.times import DEAD_LINK_S, SUSPECT_S
 from kvorum_client._connections.tokens import is_private, missing_in_pod, stamp_of
 from kvorum_client._connections.wire import MessageScanner, Method
 from kvorum_client.errors import (
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
 REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """A node's default for the largest message, ``[limits] max_message_bytes``."""
 
-LOOK_S: Final = 0.5
+LOOK_S: Final = SUSPECT_S
 """A connection counts as silent when calls wait on it and no bytes came for so long."""
 LOOKS: Final = 5
 """How often the calls are looked at within that time."""
@@ -54,11 +55,11 @@ _OWN: Final = 0
 _SEQUENCE_MAX: Final = 2**31 - 1
 _TCP_OPTIONS: Final = {
     "TCP_NODELAY": 1,
-    "TCP_KEEPIDLE": 5,
-    "TCP_KEEPALIVE": 5,  # the same on macOS
-    "TCP_KEEPINTVL": 2,
+    "TCP_KEEPIDLE": int(DEAD_LINK_S / 2),
+    "TCP_KEEPALIVE": int(DEAD_LINK_S / 2),  # the same on macOS
+    "TCP_KEEPINTVL": int(DEAD_LINK_S / 5),
     "TCP_KEEPCNT": 3,
-    "TCP_USER_TIMEOUT": 10_000,
+    "TCP_USER_TIMEOUT": int(DEAD_LINK_S * 1000),
 }
 """By name, because no system has all of them."""
 

@@ -1,4 +1,13 @@
-"""Opens TCP connections, also to a name that stands for several addresses."""
+"""
+Opens the connections to one address. The core's `Address` says when a dial is joined by another, and when all end.
+
+An address may lead to several nodes, so the first dial that succeeds is kept. A dial outlasts a caller who gives up,
+and the next caller takes it over: after a failover, dials that began anew would keep the nodes too busy to finish any.
+
+Every connection begins with the node's status. A discovered node gets nothing else before that has shown it to be of
+the client's cluster. Neither does a node with TLS: it judges the client's certificate only after the client's
+handshake has ended, and a write that was sent meanwhile would be in doubt.
+"""
 
 from __future__ import annotations
 
@@ -8,13 +17,22 @@ import ipaddress
 import socket
 import ssl
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Final
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kvorum_client._base.beside_gevent import is_patched
 from kvorum_client._base.lookup import in_own_thread
+from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S
+from kvorum_client.errors import CertificateRefusedError, ClientClosedError, UnavailableError
+from kvorum_client.results import node_status
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Awaitable, Callable, Coroutine
+
+    from kvorum_client._base.retry import Deadline
+    from kvorum_client._connections.connection import Connection
+    from kvorum_client._core.address import Address
+    from kvorum_client.results import NodeStatus
 
 FIRST_ADDRESS: Final = ContextVar("first_address", default=0)
 """Which of a name's addresses is tried first. It is no argument, because a program's connector may stand in between."""
@@ -52,3 +70,208 @@ async def _addresses(host: str, port: int) -> list[str]:
     else:
         found = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
     return [*dict.fromkeys(str(each[4][0]) for each in found)]
+
+
+class Monitor(NamedTuple):
+    """Hears what concerns other addresses too."""
+
+    greeted: Callable[[NodeStatus], str]
+    """Given the status that a connection begins with; says why the connection must not be used, if so."""
+    on_silence: Callable[[], None]
+    on_failure: Callable[[], None]
+
+
+class _RefusedError(ConnectionError):
+    """The node has refused the client's certificate."""
+
+
+class Dial:
+    """One try to open and greet a connection."""
+
+    connection: Connection | None = None
+    """There once the other side has accepted TCP."""
+    was_left = False
+
+    def __init__(self, kind: type[Connection], work: Callable[[Dial], Coroutine[Any, Any, Connection]]) -> None:
+        self.kind = kind
+        self.task = asyncio.create_task(work(self), name="kvorum client dials")
+        self.begun = self.opened_at = self.task.get_loop().time()
+
+    @property
+    def has_succeeded(self) -> bool:
+        """Whether its task has given a connection."""
+        return self.task.done() and not self.task.cancelled() and self.task.exception() is None
+
+    @property
+    def is_alive(self) -> bool:
+        """Whether TCP stands, and nothing has failed."""
+        return bool(self.connection and not self.connection.retired and (self.has_succeeded or not self.task.done()))
+
+    @property
+    def has_reached(self) -> bool:
+        """Whether it has got past a balancer, which does no TLS, or has outlasted a caller."""
+        return bool(self.connection and self.is_alive and (self.was_left or self.connection.refusal))
+
+    def discard(self) -> None:
+        """End it, and close its connection."""
+        self.task.cancel()
+        self.task.add_done_callback(lambda task: task.result().abort() if self.has_succeeded else None)
+
+
+class Dialler:
+    """``stream`` opens a byte stream, ``new`` makes its connection, and ``on_open`` is given each that stands."""
+
+    under_way = 0
+    """Calls of `dial` that have not returned."""
+    _first_address = 0
+    """Which of the name's addresses has answered last."""
+    _closed = False
+
+    def __init__(
+        self,
+        address: Address,
+        monitor: Monitor,
+        *,
+        timeout_s: float,
+        stream: Callable[[Callable[[], Connection]], Awaitable[tuple[object, object]]],
+        new: Callable[[type[Connection]], Connection],
+        on_open: Callable[[Connection], None],
+    ) -> None:
+        self._address, self._monitor, self._timeout_s = address, monitor, timeout_s
+        self._stream, self._new, self._on_open = stream, new, on_open
+        self._redials: list[Dial] = []
+        self.left: dict[Dial, asyncio.TimerHandle] = {}
+        """The dials whose callers have given up, with the timers that end them."""
+
+    async def dial(self, deadline: Deadline, kind: type[Connection], *, answered: bool = False) -> Connection:
+        """Like `connect`, where there is no connection: a failure is the node's, and raises `UnavailableError`."""
+        answered = answered or self._address.is_wary(self.under_way)
+        self.under_way += 1
+        try:
+            return await self.connect(deadline, kind, answered=answered)
+        except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
+            text = f"cannot connect to {self._address.endpoint}: {str(problem) or 'no answer in time'}"
+            refusal, timed_out = text if isinstance(problem, _RefusedError) else None, isinstance(problem, TimeoutError)
+            self._address.dial_failed(deadline.loop.time(), timed_out=timed_out, refusal=refusal)
+            self._monitor.on_failure()
+            error = CertificateRefusedError if refusal else UnavailableError
+            raise error(text, endpoint=self._address.endpoint) from problem
+        finally:
+            self.under_way -= 1
+
+    async def connect(self, deadline: Deadline, kind: type[Connection], *, answered: bool = True) -> Connection:
+        """Open a connection, and wait for its greeting if that must be ``answered``. The first dial's error counts."""
+        begun, first, kept = deadline.loop.time(), self._first_address, None
+        dials = [dial for dial in self.left if dial.kind is kind and dial.is_alive][:1]
+        for dial in dials:
+            self.left.pop(dial).cancel()
+        try:
+            while kept is None:
+                if not dials or self._redials_now(dials, begun, deadline.loop.time()):
+                    dials.append(Dial(kind, partial(self._open, first_address=first + len(dials), answered=answered)))
+                    self._redials += dials[1:][-1:]
+                kept = await self._await_dials(dials, begun, deadline)
+            self._check(kept.task.result())
+            self._first_address = first + dials.index(kept)
+            return kept.task.result()
+        finally:
+            self._end_dials(dials, kept)
+
+    def _redials_now(self, dials: list[Dial], begun: float, now: float) -> bool:
+        self._redials = [each for each in self._redials if not each.task.done()]
+        accepted, reached = any(dial.is_alive for dial in dials), any(dial.has_reached for dial in dials)
+        waited_s = (now - begun) / len(dials)
+        return self._address.redials(waited_s, now, accepted=accepted, reached=reached, under_way=len(self._redials))
+
+    async def _await_dials(self, dials: list[Dial], begun: float, deadline: Deadline) -> Dial | None:
+        """Wait a while, and give a dial that has succeeded, or the first dial if that has ended."""
+        clock, address = deadline.loop.time, self._address
+        left_s = min(deadline.at, max(begun, dials[0].opened_at) + self._timeout_s) - clock()
+        under_way = [dials[0].task, *(dial.task for dial in dials if not dial.task.done())]
+        wait_s = max(0, min(REDIAL_S, left_s))
+        due = clock() + wait_s
+        await asyncio.wait(under_way, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        address.lateness.note(due, clock())
+        ended = next((dial for dial in dials if dial.has_succeeded), dials[0])
+        if ended.task.done():
+            return ended
+        if address.dials_left_at > begun or left_s < 0.001:
+            raise TimeoutError
+        if address.is_dial_overdue(due - begun, clock()):
+            self._monitor.on_silence()
+        return None
+
+    def _end_dials(self, dials: list[Dial], kept: Dial | None) -> None:
+        """Discard the other dials. If none was kept, leave the most promising one to the next caller."""
+        if kept is None and not self._closed and (alive := [dial for dial in dials if dial.is_alive]):
+            kept = max(alive, key=lambda dial: dial.has_reached)
+            kept.was_left, ends_at = True, kept.begun + HANDSHAKE_LIMIT_S + QUESTION_S
+            self.left[kept] = kept.task.get_loop().call_at(ends_at, self._discard, kept)
+        for other in dials:
+            if other is not kept:
+                other.discard()
+
+    def _discard(self, dial: Dial) -> asyncio.Future[Any]:
+        self.left.pop(dial).cancel()
+        dial.discard()
+        return dial.task
+
+    async def _open(self, dial: Dial, *, first_address: int, answered: bool) -> Connection:
+        """Dial once and greet the node; if ``answered``, wait until its status is accepted."""
+
+        def new() -> Connection:
+            dial.connection = self._new(dial.kind)
+            return dial.connection
+
+        FIRST_ADDRESS.set(first_address)
+        connection = cast("Connection", (await self._stream(new))[1])
+        dial.opened_at = now = asyncio.get_running_loop().time()
+        if connection.refusal is not None:
+            self._address.shook_hands(now - dial.begun, now)
+        try:
+            self._check(connection)
+            self._on_open(connection)
+            connection.node_id, self._address.hides_token = self._address.only_node, connection.hides_token
+            greeting = connection.greet()
+            if answered or connection.refusal is not None:
+                await asyncio.wait((greeting,))
+                self._check(connection)
+                if objection := self._hear(connection, greeting):
+                    raise ConnectionError(objection)
+            else:
+                # It runs before any later reply is looked at, so no hint is followed before it.
+                greeting.add_done_callback(partial(self._hear, connection))
+        except BaseException:
+            connection.abort()
+            raise
+        return connection
+
+    def _check(self, connection: Connection) -> None:
+        """Raise unless a new connection can be used."""
+        if self._closed:
+            text = "the client is closed"
+            raise ClientClosedError(text)
+        if connection.failure is not None and self._address.given:
+            self._address.failed(asyncio.get_running_loop().time())
+            self._monitor.on_failure()
+            raise connection.failure
+        if connection.retired:
+            if connection.failure is None and connection.refusal and (why := connection.refusal(connection.lost_by)):
+                raise _RefusedError(why)
+            raise ConnectionResetError(str(connection.failure or "it hung up at once"))
+
+    def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:
+        """Take in the answer to a greeting; gives why the connection must not be used, if so."""
+        if greeting.exception() is not None or not greeting.result().success:
+            return "" if self._address.given else "it does not say which cluster it belongs to"
+        status = node_status(self._address.endpoint, greeting.result())
+        connection.applied_index, connection.node_id = status.applied_index, status.node_id
+        connection.shares_watches = bool(greeting.result().shares_watches)
+        objection = self._monitor.greeted(status)
+        connection.greeted = not objection
+        return objection
+
+    def abort(self) -> list[asyncio.Future[Any]]:
+        """Dial no more; gives the tasks that are still to end."""
+        self._closed = True
+        return [*map(self._discard, [*self.left])]

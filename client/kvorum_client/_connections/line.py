@@ -16,6 +16,7 @@ import ssl
 import weakref
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base import times
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._connections.wire import MessageScanner
 from kvorum_client.errors import KvorumError
@@ -28,13 +29,13 @@ if TYPE_CHECKING:
     from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.wire import Method
 
-PATIENCE_S: Final = 0.05
+PATIENCE_S: Final = times.USUAL_REPLY_S
 """How long a thread waits for a reply before the loop does; a node that hangs is noticed this much later."""
 
-LEND_S: Final = 1.0
-"""Idle lines go back to the loop this often, which then notices again when a node hangs up."""
+LEND_S: Final = times.QUESTION_S
+"""Idle lines go back to the loop as often as a node is probed. The loop then notices when a node hangs up."""
 
-SEND_S: Final = 1.0
+SEND_S: Final = times.QUESTION_S
 """For a request that the kernel does not take at once."""
 
 _READ_BYTES: Final = 64 * 1024

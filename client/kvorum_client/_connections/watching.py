@@ -1,5 +1,5 @@
 """
-A connection for watches.
+The connections for watches.
 
 A node that *shares watches* answers each of them when it has something to say, so one connection carries any number.
 Nodes before 0.6.0 answer in order. There a connection belongs to one watch.
@@ -7,19 +7,18 @@ Nodes before 0.6.0 answer in order. There a connection belongs to one watch.
 
 from __future__ import annotations
 
+import asyncio
 import math
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base.times import IDLE_S, RETRY
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX, Connection, ConnectionLostError, look_at
 from kvorum_client._connections.wire import Method
-from kvorum_client.errors import ProtocolViolationError
+from kvorum_client.errors import ClientClosedError, ProtocolViolationError
 
 if TYPE_CHECKING:
-    import asyncio
-    from collections.abc import Callable
-
-LINGER_S: Final = 60.0
-"""A shared connection without watches stays open for so long: the next wait for a lock needs no handshake."""
+    from collections.abc import Awaitable, Callable
+    from random import Random
 
 _WATCH: Final = Method("watch")
 _REPLY_HEAD: Final = b"\x80\x01\0\x02\0\0\0\x05watch"
@@ -44,7 +43,7 @@ class WatchConnection(Connection):
         """That of the others. A new call takes such an id, and so ends the abandoned call without a request."""
         self._used_at = self._loop.time()
         """When watches began to wait here."""
-        self._patience_s = LINGER_S
+        self._patience_s = IDLE_S
         self._timer: asyncio.TimerHandle | None = None
 
     @property
@@ -107,7 +106,7 @@ class WatchConnection(Connection):
         if self._timer is not None:
             self._timer.cancel()
         quiet_s = self._loop.time() - max(self.heard_at, self._used_at)
-        left_s = (self._patience_s if self._replies else LINGER_S) - quiet_s
+        left_s = (self._patience_s if self._replies else IDLE_S) - quiet_s
         if left_s > 0.001:
             self._timer = self._loop.call_later(min(left_s, self._patience_s), self._check_time)
             return
@@ -157,3 +156,82 @@ class WatchConnection(Connection):
         text = f"the connection to {self.endpoint} was lost during watch: {exc or 'closed'}"
         self._fail_all(lambda: self.failure or ConnectionLostError(text, endpoint=self.endpoint))
         super().connection_lost(exc)
+
+
+class Placement:
+    """Gives watches the connection that they share. All of them wait for one dial."""
+
+    def __init__(self, random: Random) -> None:
+        self._random = random
+        self._latest: WatchConnection | None = None
+        self._dialling: asyncio.Task[WatchConnection] | None = None
+        self._dials = 0
+        """How many have followed each other closely."""
+        self._dial_after = 0.0
+
+    async def connection(self, dial: Callable[[], Awaitable[WatchConnection]]) -> WatchConnection:
+        """The shared connection, or a new one from ``dial``. At an old node, each watch gets its own."""
+        while self._latest is None or not self._is_open():
+            if self._latest is not None and not self._latest.shares_watches:
+                return self._keep(await dial())
+            if self._dialling is not None and not self._dialling.done():
+                await _result_of(self._dialling)
+            elif not (connection := await self._dial_first(dial)).retired:
+                return connection
+        return self._latest
+
+    def _is_open(self) -> bool:
+        return self._latest is not None and self._latest.shares_watches and not self._latest.retired
+
+    def _keep(self, connection: WatchConnection) -> WatchConnection:
+        """Make a new connection the shared one, unless another dial was quicker."""
+        if self._latest is not None and self._is_open():
+            connection.abort()
+        else:
+            self._latest = connection
+        return self._latest
+
+    async def _dial_first(self, dial: Callable[[], Awaitable[WatchConnection]]) -> WatchConnection:
+        """The dial outlasts a watch that is cancelled."""
+
+        async def dial_for_all() -> WatchConnection:
+            await self._pause()
+            return self._keep(await dial())
+
+        dialling = self._dialling = asyncio.create_task(dial_for_all(), name="kvorum client places its watches")
+        dialling.add_done_callback(self._forget)
+        try:
+            return await _result_of(dialling)
+        except asyncio.CancelledError:
+            dialling.add_done_callback(_leave)
+            raise
+
+    def _forget(self, dialling: asyncio.Task[WatchConnection]) -> None:
+        """The error of a dial refers to its watches, and would keep those alive that the program has dropped."""
+        if self._dialling is dialling:
+            self._dialling = None
+
+    def abort(self) -> list[asyncio.Future[Any]]:
+        """End the dial; gives the task that is still to end."""
+        return [self._dialling] if self._dialling is not None and self._dialling.cancel() else []
+
+    async def _pause(self) -> None:
+        """In an outage, a thousand watches must not dial more often than one."""
+        clock = asyncio.get_running_loop().time
+        if clock() < self._dial_after:
+            await asyncio.sleep(self._dial_after - clock())
+        self._dials = self._dials + 1 if clock() < self._dial_after + RETRY.longest_s else 0
+        self._dial_after = clock() + (RETRY.pause(self._dials, self._random) if self._dials else 0)
+
+
+async def _result_of(dialling: asyncio.Task[WatchConnection]) -> WatchConnection:
+    await asyncio.wait((dialling,))
+    if dialling.cancelled():
+        text = "the client is closed"
+        raise ClientClosedError(text)
+    return dialling.result()
+
+
+def _leave(dialling: asyncio.Task[WatchConnection]) -> None:
+    if not dialling.cancelled() and dialling.exception() is None:
+        dialling.result().leave(None)

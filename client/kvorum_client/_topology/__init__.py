@@ -1,1 +1,1 @@
-"""Which nodes there are, which one leads, and why the cluster serves nobody."""
+"""Asks the nodes what the core needs to know, and carries its choices out."""

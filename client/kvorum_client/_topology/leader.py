@@ -1,8 +1,8 @@
 """
-Where to send a call: the monitor that gives facts to `core.Topology`, and carries its choices out.
+Where to send a call: the monitor that gives facts to the core, and carries its choices out.
 
 The monitor asks nodes for their status, keeps one timer, and ends the connections that the core gives up. Every choice
-is only a hint: each node takes every call, and forwards what it must. `identity` says which nodes are of the cluster.
+is only a hint: each node takes every call, and forwards what it must. It judges no node itself.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from enum import StrEnum
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
-from kvorum_client._connections.dials import Lateness
-from kvorum_client._topology import core
-from kvorum_client._topology.core import LIVELY_S, Address, Topology, Use
-from kvorum_client._topology.identity import Identity
-from kvorum_client._topology.placement import Placement
-from kvorum_client._topology.survey import Survey
+from kvorum_client._connections.dialling import Monitor
+from kvorum_client._connections.pool import split_endpoint
+from kvorum_client._connections.watching import Placement
+from kvorum_client._core.identity import Identity
+from kvorum_client._core.topology import ASK_AGAIN_SHARE as ASK_AGAIN_SHARE  # noqa: PLC0414 - 0.5.0 had it here
+from kvorum_client._core.topology import Topology, Use
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
 
@@ -31,10 +32,12 @@ if TYPE_CHECKING:
     from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.pool import NodePool
     from kvorum_client._connections.watching import WatchConnection
+    from kvorum_client._core.address import Address
+    from kvorum_client._core.survey import Survey
     from kvorum_client.results import NodeStatus
 
 # Release 0.5.0 had these names here.
-PROBE_S, DEPOSED_S, ASK_AGAIN_S, ASK_AGAIN_SHARE = core.PROBE_S, core.DEPOSED_S, core.ASK_AGAIN_S, core.ASK_AGAIN_SHARE
+PROBE_S, DEPOSED_S, ASK_AGAIN_S = times.QUESTION_S, times.STATUS_OVERDUE_S, times.ELECTION_POLL_S
 
 LEARNED_ENDPOINTS_MAX: Final = 16
 """Endpoints taken over from hints and member lists; members come and go, so the list must not grow for ever."""
@@ -64,7 +67,7 @@ class LeaderTracker:
         self,
         endpoints: Sequence[str],
         *,
-        make_pool: Callable[[str, bool], NodePool],
+        new_pool: Callable[[Address, Monitor], NodePool],
         ask_status: Callable[[str], Awaitable[NodeStatus]],
         random: Random,
         refresh_s: float,
@@ -73,7 +76,7 @@ class LeaderTracker:
         strategy: Strategy = Strategy.LEADER,
         on_leader: Callable[[str], None] | None = None,
     ) -> None:
-        self._make_pool = make_pool
+        self._new_pool = lambda address: new_pool(address, Monitor(self.greeted, self.look_around, self.reconsider))
         self._ask_status = ask_status
         self._random = random
         self.strategy = strategy
@@ -84,24 +87,25 @@ class LeaderTracker:
         self._silence_s = silence_s
         """As long may a node take to answer a call; one that was heard later than that is there, if slow."""
         self.configured: tuple[str, ...] = tuple(dict.fromkeys(endpoint.strip() for endpoint in endpoints))
-        self.pools: dict[str, NodePool] = {endpoint: make_pool(endpoint, False) for endpoint in self.configured}
+        spread = strategy != Strategy.LEADER
         self.topology = Topology(
-            self.configured, refresh_s=refresh_s, interval_s=discovery_interval_s, spread=strategy != Strategy.LEADER
+            self.configured, random, refresh_s=refresh_s, interval_s=discovery_interval_s, spread=spread
         )
+        self.pools = {name: self._new_pool(address) for name, address in self.topology.addresses.items()}
         self.cluster_version: int | None = None
         """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
         self.placements = {at_leader: Placement(random) for at_leader in (False, True)}
         """The connections of watches, by whether the watches want the leader."""
         self._identity = Identity()
         self.leader: str | None = None
-        """The core's target. This and the next two are its latest choices, kept for the calls of any thread."""
+        """The core's target. This and the next three are its latest choices, kept for the calls of any thread."""
+        self._target: NodePool | None = None
         self._tiers = [[*self.pools.values()]]
         self._believed_until = 0.0
         self._questions: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.Handle | None = None
         self._due = math.inf
         """When the timer fires. The timer cannot say: for a time that has come, uvloop gives a plain handle."""
-        self._lateness = Lateness()
         self._decided = asyncio.Event()
         """Clear while calls that want the leader had better wait for the round."""
         self._closed = False
@@ -119,7 +123,7 @@ class LeaderTracker:
             # Another cluster answers at the given addresses: every discovered node has to show again where it belongs.
             self.topology.replaced()
             for pool in self.pools.values():
-                if pool.discovered:
+                if not pool.address.given:
                     pool.hang_up()
         self.cluster_version = status.cluster_version
         self.topology.told(status, now)
@@ -128,7 +132,8 @@ class LeaderTracker:
 
     def _token_objection(self, endpoint: str) -> str:
         """A tunnel may be private where the members' own addresses are not. There the client would have no rights."""
-        if self.pools[endpoint].hides_token and any(self.pools[each].hides_token is False for each in self.configured):
+        addresses = self.topology.addresses
+        if addresses[endpoint].hides_token and any(addresses[each].hides_token is False for each in self.configured):
             return "the token cannot be sent there, because others could read it: use kvorums://"
         return ""
 
@@ -148,10 +153,8 @@ class LeaderTracker:
             self.reconsider()
 
     def note_busy(self, until: float) -> None:
-        """The cluster is overloaded: until this time, bear its silence and open no further connections for calls."""
-        self.topology.busy_until = until
-        for pool in self.pools.values():
-            pool.pace_growth(until)
+        """The cluster is overloaded: its silence is excused until this time."""
+        self.topology.overloaded(until)
 
     def keep_up(self) -> None:
         """Ask who leads and who the members are, if the last answer is old; nobody waits for it."""
@@ -161,7 +164,7 @@ class LeaderTracker:
 
     def keep_probing(self) -> None:
         """A watch waits, and cannot tell a node that hangs from one without news."""
-        self._wake_by(asyncio.get_running_loop().time() + LIVELY_S)
+        self._wake_by(asyncio.get_running_loop().time() + times.LIVELY_PROBE_S)
 
     def reconsider(self) -> None:
         """Have the core choose again in a moment, because a fact has changed."""
@@ -171,20 +174,19 @@ class LeaderTracker:
 
     def known_leader(self, deadline: Deadline) -> NodePool | None:
         """The leader, if there is no doubt about it: what `choose` gives then, without its cost."""
-        now = deadline.loop.time()
-        if self.leader is None or now >= self._believed_until or now >= deadline.at:
+        now, pool = deadline.loop.time(), self._target
+        if pool is None or now >= self._believed_until or now >= deadline.at:
             return None
-        pool = self.pools[self.leader]
-        return pool if pool.rest_until <= now else None
+        return pool if pool.address.rest_until <= now else None
 
     def ready(self, now: float, *, prefer_leader: bool) -> NodePool | None:
         """What `choose` would give, if that needs no asking and has an idle line. Any thread may call this."""
         if now >= self._believed_until:
             return None
         if prefer_leader:
-            pool = self.pools.get(self.leader or "")
-            return pool if pool is not None and pool.rest_until <= now else None
-        turn, rested = self._turn, [pool for pool in self._tiers[0] if pool.rest_until <= now]
+            pool = self._target
+            return pool if pool is not None and pool.address.rest_until <= now else None
+        turn, rested = self._turn, [pool for pool in self._tiers[0] if pool.address.rest_until <= now]
         if rested and (pool := self._pick(rested)).lines.idle:
             return pool
         self._turn = turn
@@ -220,7 +222,7 @@ class LeaderTracker:
             self._turn += 1
             return pools[self._turn % len(pools)]
         if strategy is Strategy.NEAREST and self._random.random() >= PROBES:
-            return min(pools, key=lambda pool: pool.latency_s)
+            return min(pools, key=lambda pool: pool.address.latency_s)
         if strategy is Strategy.STICKY and self._last in pools:
             return self._last
         self._last = chosen = self._random.choice(pools)
@@ -231,14 +233,10 @@ class LeaderTracker:
         self._catch_up()
         if self._untried(avoid):
             return False
-        if not any(map(self._sits_out_rush, self.pools.values())):
-            self.take_spares(self.topology.members.values())
+        reached = [endpoint for endpoint, pool in self.pools.items() if pool.has_reached]
+        self.take_spares(self.topology.spares(asyncio.get_running_loop().time(), reached))
         self.reconsider()
         return True
-
-    def _sits_out_rush(self, pool: NodePool) -> bool:
-        """Only a call that was lost is worth the members' handshakes, and only while its address leads nowhere."""
-        return pool.in_rush and (pool.has_reached or not self.topology.addresses[pool.endpoint].doubted)
 
     def take_spares(self, endpoints: Collection[str]) -> None:
         """Take in addresses of members. A call goes to such an address only after a node has answered there."""
@@ -249,23 +247,17 @@ class LeaderTracker:
         """Have a pool for an endpoint, perhaps a new one; False if there cannot be one."""
         if endpoint not in self.pools and len(self.pools) < len(self.configured) + LEARNED_ENDPOINTS_MAX:
             with contextlib.suppress(ValueError):
-                self.pools[endpoint] = self._make_pool(endpoint, True)
-                self.topology.addresses[endpoint] = Address(given=False)
+                split_endpoint(endpoint)
+                self.pools[endpoint] = self._new_pool(self.topology.discovered(endpoint))
         return endpoint in self.pools
 
     # --- carrying choices out ---------------------------------------------------------------------------------------
 
     def _gather(self) -> float:
-        """Tell the core what the pools have seen; calls only note that there. Gives the time."""
+        """Tell the core what calls have noted, and when each connection was heard. Gives the time."""
         now = asyncio.get_running_loop().time()
+        self.topology.catch_up(now)
         for endpoint, pool in self.pools.items():
-            address = self.topology.addresses[endpoint]
-            address.failed, address.rest_until = pool.has_failed, pool.rest_until
-            address.in_rush = pool.in_rush
-            calls, pool.replies = pool.replies, 0
-            self.topology.called(calls, now)
-            pool.node_id = self.topology.only_node(endpoint)
-            self.topology.heard(endpoint, None, pool.heard_at)
             for connection in pool.all_connections:
                 if connection.greeted:
                     self.topology.heard(endpoint, connection.node_id, connection.heard_at)
@@ -279,7 +271,7 @@ class LeaderTracker:
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
-            self._note_own_delay(self._due)
+            self.topology.lateness.note(self._due, asyncio.get_running_loop().time())
             self._timer.cancel()
             self._timer, self._due = None, math.inf
         if self._closed:
@@ -295,10 +287,6 @@ class LeaderTracker:
             self._leave(pool, now)
         self._wake_by(topology.wake_at(now, watched))
         self._announce()
-
-    def _note_own_delay(self, due: float) -> None:
-        handshake_s = max(pool.handshake_s for pool in self.pools.values())  # a question may need a handshake
-        self.topology.own_delay_s = self._lateness.note(due) + 2 * handshake_s
 
     def _probe(self, watches: list[WatchConnection], now: float) -> set[int]:
         """Send the probes that are due on the shared connections of watches; gives the nodes that have one."""
@@ -318,6 +306,7 @@ class LeaderTracker:
         topology = self.topology
         topology.decide(now)
         self.leader, self._believed_until = topology.target, topology.trusted_until
+        self._target = self.pools.get(self.leader or "")
         for endpoint in topology.needless(now):
             if endpoint not in self._questions and self.pools[endpoint].forget():
                 del self.pools[endpoint], topology.addresses[endpoint]
@@ -337,15 +326,18 @@ class LeaderTracker:
         """Have the calls, watches and dials go elsewhere that the core gives up."""
         topology = self.topology
         leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # at an old node, each watch has a connection
-        if leaves(pool.node_id, Use.DIAL):
-            pool.give_up_dials()
+        if leaves(pool.address.only_node, Use.DIAL):
+            pool.address.leave_dials(now)
         for watch in pool.watches:
             misplaced = watch.placed_for is not None and topology.misses_leader(watch.placed_for, watch.node_id)
             if misplaced or leaves(watch.node_id, Use.WATCH):
                 watch.abort()
         for connection in pool.asked:
             if leaves(connection.node_id, _use_of(connection)):
-                pool.give_up(connection, astray=connection.node_id != topology.addresses[pool.endpoint].node_id)
+                if connection.node_id != pool.address.node_id:  # other connections lead to another node
+                    connection.retire()
+                if connection.in_flight:
+                    connection.give_up()
 
     def _wake_by(self, due: float) -> None:
         if not self._closed and due < self._due:
@@ -370,10 +362,10 @@ class LeaderTracker:
         """The greeting of a new connection is an answer too."""
         if pool.connections:
             await pool.settle()
-        elif await pool.open(Deadline(PROBE_S)):
+        elif await pool.open(Deadline(times.QUESTION_S)):
             return
         self.greeted(await self._ask_status(pool.endpoint))
-        pool.replies -= 1  # this call was not the program's
+        pool.address.replies -= 1  # this call was not the program's
 
     def abort(self) -> list[asyncio.Future[None]]:
         """End the questions and every connection; gives what is done when they are gone."""
@@ -390,19 +382,16 @@ class LeaderTracker:
     @property
     def heard_at(self) -> float:
         """When any node answered last, on the loop's clock."""
-        return max(pool.heard_at for pool in self.pools.values())
+        return max(pool.address.answered_at for pool in self.pools.values())
 
     def cause(self, problem: KvorumError | None) -> KvorumError | None:
         """The error of a last attempt. If that reached no node, a refused certificate elsewhere says more."""
         if problem is not None and (problem.code is not None or type(problem) is not UnavailableError):
             return problem
-        pool = self._refusing()
+        pool = next((pool for pool in self.pools.values() if pool.address.refusal), None)
         if pool is None or any(each.connections for each in self.pools.values()):
             return problem
-        return CertificateRefusedError(str(pool.refusal), endpoint=pool.endpoint)
-
-    def _refusing(self) -> NodePool | None:
-        return next((pool for pool in self.pools.values() if pool.refusal), None)
+        return CertificateRefusedError(str(pool.address.refusal), endpoint=pool.endpoint)
 
     async def look(self) -> Survey | None:
         """Ask all nodes now, and wait for them."""
@@ -415,23 +404,7 @@ class LeaderTracker:
     @property
     def survey(self) -> Survey | None:
         """What all nodes said when they were asked last; None before that."""
-        now, addresses = self._gather(), self.topology.addresses
-        answers, at = self.topology.answers(), max(address.ended_at for address in addresses.values())
-        if at == -math.inf:
-            return None
-        silent = [endpoint for endpoint in self.pools if endpoint not in answers and self._is_away(endpoint, now)]
-        return Survey(
-            at=at,
-            answers=tuple(answers.values()),
-            silent=tuple(endpoint for endpoint in silent if endpoint in self.configured),
-            complete=len(answers) + len(silent) == len(self.pools),
-            refusal=refusing.refusal if (refusing := self._refusing()) else None,
-        )
-
-    def _is_away(self, endpoint: str, now: float) -> bool:
-        """Whether a node that has not answered is not there; else it was only too slow, or is still being asked."""
-        pool, was_asked = self.pools[endpoint], self.topology.addresses[endpoint].ended_at > -math.inf
-        return pool.unreachable or (was_asked and now - pool.heard_at > self._silence_s)
+        return self.topology.survey(self._gather(), self._silence_s)
 
 
 def _use_of(connection: Connection) -> Use:

@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final, Self
 
+from kvorum_client._base.times import QUESTION_S
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from types import TracebackType
 
-    from kvorum_client._topology.survey import Survey
+    from kvorum_client._core.survey import Survey
 
-NOTICE_S: Final = 1.0
+NOTICE_S: Final = QUESTION_S
 """Time without a successful call after which the nodes are asked what is wrong."""
 
 

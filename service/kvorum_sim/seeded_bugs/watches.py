@@ -66,6 +66,7 @@ BUGS: Final = (
         (
             Edit("kvorum_client._calls.watch:Watch._ask", (("self._caller.nodes.keep_up()", "pass"),)),
             Edit("kvorum_client._topology.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
+            Edit("kvorum_client._core.topology:Topology._members_due", (("self._names_nodes or ", ""),)),
         ),
         tests=("../../client/tests/test_client_watch.py",),
     ),

@@ -92,7 +92,7 @@ def node(authority, tmp_path_factory):
 def served(request, node, authority, tmp_path, monkeypatch):
     """A link that is the only way to the node, and the URL of an empty subspace behind that link."""
     monkeypatch.setattr(LeaderTracker, "take_spares", lambda *_: None)
-    monkeypatch.setattr("kvorum_client._connections.pool.REDIALS_MAX", 0)  # a busy machine must not add connections
+    monkeypatch.setattr("kvorum_client._core.address.REDIALS_MAX", 0)  # a busy machine must not add connections
     with contextlib.closing(Link(node.port)) as link:
         options = f"?ca_file={authority.file}" if request.param == "kvorums" else ""
         yield link, f"{request.param}://{link.endpoint}/{tmp_path.name}{options}"

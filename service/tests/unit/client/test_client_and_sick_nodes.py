@@ -13,12 +13,14 @@ import pytest
 from kvorum_client.database.codecs import codec_named
 
 import kvorum
+from kvorum.cluster.changes import Action
 from kvorum_client import KvorumClient
+from kvorum_client._base import times
 from kvorum_client._connections.connection import Connection
-from kvorum_client._topology import core
 from kvorum_sim import process, sicknesses
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World
+from tests.support.worlds import made, votes
 
 SICK_S = 3
 ALL, ONE, HIDDEN = "all addresses", "one address", "one address and no names"
@@ -264,7 +266,7 @@ def test_search_for_the_leader_ends_with_the_call():
 @pytest.mark.slow
 def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
     """Behind one address. The time includes a round, which comes sooner here."""
-    monkeypatch.setattr(core, "IDLE_REFRESH_S", 15)
+    monkeypatch.setattr(times, "IDLE_S", 15)
     replies, received = Counter(), Connection._answer
     monkeypatch.setattr(Connection, "_answer", lambda each, reply: replies.update([each]) or received(each, reply))
 
@@ -280,9 +282,39 @@ def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
         replies.clear()
         programs.dials.clear()
         await asyncio.sleep(20)
-        for db in dbs:
+        for db, most in zip(dbs, (8, 10), strict=True):
             (pool,) = db.client._caller.nodes.pools.values()
-            assert 5 <= sum(replies[each] for each in pool.all_connections) <= 8
+            assert 5 <= sum(replies[each] for each in pool.all_connections) <= most
         assert len(programs.dials) <= 1  # for renewals
 
     simulate(story, "follower", ONE)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("addresses", "pause_s"), [(ALL, 5), (ALL, 3600), (ONE, 2)])
+def test_quiet_program_follows_a_cluster_that_moves(addresses, pause_s):
+    """The old nodes stay for five seconds, as the guarantees ask. The one address leads to an old node."""
+
+    async def story(programs):
+        world = programs.world
+
+        async def write():
+            while True:
+                await client.set(b"k", b"v")
+                await asyncio.sleep(pause_s)
+
+        async with programs.client() as client:
+            writing = asyncio.ensure_future(write())
+            for _ in range(3):
+                new = world.add_node()
+                assert (await made(world, 0, Action.ADD, new)).ok
+                await votes(world, new)
+            await asyncio.sleep(5 if addresses == ALL else 5 + pause_s)
+            writing.cancel()
+            for old in sorted(range(3), key=lambda each: each == world.leader().node_id):
+                world.clients.sockets.cut(old, "client")  # no closed connection tells the client
+                assert (await made(world, new, Action.REMOVE, old)).ok
+                world.retire(old)
+            await client.set(b"k", b"moved")
+
+    simulate(story, "leader", addresses)

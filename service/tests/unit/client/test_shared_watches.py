@@ -89,7 +89,7 @@ async def test_unread_old_and_refused_watches_leave_the_others_alone(site, dials
 @simulated
 async def test_closed_watches_leave_no_calls_and_at_last_no_connection(site, dials, monkeypatch):
     """Also if the first of them are closed before the connection stands."""
-    monkeypatch.setattr(watching, "LINGER_S", 1)
+    monkeypatch.setattr(watching, "IDLE_S", 1)
     db = site.connect("web")
     version = await db.client.get_read_version()
     for number in range(50):

@@ -62,7 +62,7 @@ async def test_waiters_come_and_go_on_a_few_connections(site, dialled):
     await program.queue.apurge()
     ends = await asyncio.wait_for(asyncio.gather(*waits), 5)
     assert (ends.count(kvorum.JobFailedError), ends.count(kvorum.JobNotFoundError)) == (23, 247)
-    await asyncio.sleep(waiters.LINGER_S + watching.LINGER_S + WATCH_WAIT_S + 1)
+    await asyncio.sleep(waiters.LINGER_S + watching.IDLE_S + WATCH_WAIT_S + 1)
     assert all(each.retired for each in dialled)
 
 

@@ -5,7 +5,7 @@ An *address* is what the client dials. A *node* is what answers there, and is kn
 or a load balancer leads to any node. So a status is kept for its node, and a failed dial for its address.
 
 A *question* asks one address for a status. A *round* asks all addresses. A *probe* asks one node at which watches wait.
-Times are seconds on the loop's clock.
+Times are seconds on the loop's clock. What concerns one address alone is in `address`.
 """
 
 from __future__ import annotations
@@ -15,46 +15,24 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._connections.connection import LOOK_S
-from kvorum_client._topology.survey import knowledge
+from kvorum_client._base import times
+from kvorum_client._core.address import Address, Lateness
+from kvorum_client._core.survey import Survey, knowledge
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator
+    from random import Random
 
     from kvorum_client.results import NodeStatus
-
-PROBE_S: Final = 1.0
-"""So often a node is asked for its status, if watches wait there and nothing else is heard of it."""
-
-IDLE_PROBE_S: Final = 3.0
-IDLE_REFRESH_S: Final = 60.0
-"""The time between the probes, and between the rounds, of a program that is not at work."""
 
 ALL_FEATURES: Final = 9
 """The latest cluster version that changes what a client does. Below it, an idle program must hear of an upgrade."""
 
-WORK_S: Final = 5.0
 WORK_CALLS: Final = 6
-"""A program is at work for `WORK_S` after it has made so many calls, or heard of two changes, within that time."""
+"""A program is at work for `REFRESH_S` after it has made so many calls, or heard of two changes, within that time."""
 
-LIVELY_S: Final = 0.3
-"""If changes came more often than this and then stop, the next two probes are only this far apart."""
-
-DEPOSED_S: Final = 0.2
-"""A status is overdue after this time. Until then, a node that others have given up may still speak for itself."""
-
-SILENT_S: Final = 0.7
-"""A node is out of reach if it sends nothing for this long after a question, and for `LOOK_S` longer in all."""
-
-IMPATIENT_S: Final = 0.4
-"""Watches and dials leave after this much silence, because they lose no work when they move."""
-
-LAG_S: Final = 0.25
-"""A node is behind if it has not applied what was committed this long ago."""
-
-ASK_AGAIN_S: Final = 0.025
 ASK_AGAIN_SHARE: Final = 0.125
-"""Waiting for an election, a round asks again after `ASK_AGAIN_S`, or after this share of the time without a leader."""
+"""Waiting for an election, a round asks again after this share of the time without a leader."""
 
 
 class Fault(Enum):
@@ -80,33 +58,6 @@ class Use(Enum):
     """A large request that may still be on its way, so that its silence says nothing."""
     WATCH = auto()
     DIAL = auto()
-
-
-@dataclass(slots=True)
-class Address:
-    """What the client knows of one address."""
-
-    given: bool
-    """Whether the client was given it; else a node has named it."""
-    node_id: int | None = None
-    """The node that answered here last."""
-    failed: bool = False
-    """Whether a dial or a call has failed since the last answer."""
-    rest_until: float = 0.0
-    in_rush: bool = False
-    """Whether a node has just dropped its connections, and this address is being dialled again."""
-    doubted: bool = False
-    """Whether a call was refused or lost since the last status."""
-    asking: bool = False
-    answers: bool = False
-    """Whether the latest question that has ended was answered."""
-    asked_at: float = -math.inf
-    ended_at: float = -math.inf
-    took_s: float = math.inf
-    """How long the latest answer took."""
-    heard_at: float = -math.inf
-    unheard_since: float = math.inf
-    """When the first question was asked after which nothing has come."""
 
 
 @dataclass(slots=True)
@@ -138,9 +89,12 @@ class Topology:
         spread: Whether reads go to all members, so that their addresses are needed from the start.
     """
 
-    def __init__(self, given: Iterable[str], *, refresh_s: float, interval_s: float, spread: bool = False) -> None:
+    def __init__(
+        self, given: Collection[str], random: Random, *, refresh_s: float, interval_s: float, spread: bool = False
+    ) -> None:
         self.refresh_s, self.interval_s, self._spread = refresh_s, interval_s, spread
-        self.addresses = {endpoint: Address(given=True) for endpoint in given}
+        self._random, self.lateness = random, Lateness()
+        self.addresses = {endpoint: Address(endpoint, True, random, self.lateness) for endpoint in given}
         self.nodes: dict[int | None, Node] = {}
         """By their ids. None stands for a node that has not greeted, and has no entry."""
         self.members: dict[int, str] = {}
@@ -153,8 +107,8 @@ class Topology:
         """Whether a watch has asked for the leader itself. No other node can forward a watch."""
         self._usual_s = 0.0
         """How long the fastest address takes to answer. A distant client must wait that much longer for every node."""
-        self.own_delay_s = 0.0
-        """How much longer answers take because the client's own event loop is late, or its handshakes are slow."""
+        self._excuse_s = 0.0
+        """The longest excuse of any address."""
         self._term = 0
         """The latest in which a leader has said that it leads."""
         self._elected_at = -math.inf
@@ -171,15 +125,22 @@ class Topology:
         """How many were answered since `_counted_at`."""
         self._spared_at = -math.inf
         """When an idle program last went without a round."""
-        self.busy_until = -math.inf
+        self._busy_until = -math.inf
         """Until then, overload explains a silence. A round would only add questions and handshakes to the load."""
+        self._members_at = math.inf
+        """When the list of members has grown old."""
+        self._names_nodes = len(given) > 1
+        """Whether the given addresses are those of nodes. The one address of a Service follows the members itself."""
+        self._wants_members = False
+        """Whether an idle program has made a call since the last status."""
 
     # --- facts ------------------------------------------------------------------------------------------------------
 
     def told(self, status: NodeStatus, now: float) -> None:
         """A node of the cluster has said its status, as a greeting or as an answer."""
         address = self.addresses[status.endpoint]
-        address.node_id, address.doubted, address.failed = status.node_id, False, False
+        address.node_id, address.doubted, address.answered_at = status.node_id, False, now
+        address.failures, address.rest_until = 0, 0.0
         self.probe_told(status, now)
 
     def probe_told(self, status: NodeStatus, now: float) -> None:
@@ -187,15 +148,29 @@ class Topology:
         self._note_election(status.term, now)
         node = self.nodes.setdefault(status.node_id, Node(status, now))
         node.status, node.status_at, node.recheck_at = status, now, math.inf
-        node.behind = status.applied_index < node.owed and now >= node.owed_at + LAG_S
+        node.behind = status.applied_index < node.owed and now >= node.owed_at + times.LAG_S
         self.heard(status.endpoint, status.node_id, now)
         if status.members and knowledge(status) >= max(knowledge(each) for each in self._statuses(now)):
-            self.members = {member.node_id: member.kv_endpoint for member in status.members}
+            self._set_members({member.node_id: member.kv_endpoint for member in status.members})
+        self._members_at, self._wants_members = now + times.REFRESH_S, False
         if status.role == "leader" and status.term > self._term:
             if self._term:  # what the others said during the election must not count against them
                 self._begin_round(now, troubled=True)
             self._term, node.unheard_since = status.term, math.inf
         self._note_debts(now)
+
+    def _set_members(self, members: dict[int, str]) -> None:
+        self.members = members
+        for endpoint, address in self.addresses.items():
+            only = (node_id for node_id, own in members.items() if own == endpoint or len(members) == 1)
+            address.only_node = next(only, None)
+            self._names_nodes |= address.given and endpoint in members.values()
+
+    def discovered(self, endpoint: str) -> Address:
+        """A node has named a new address."""
+        self.addresses[endpoint] = Address(endpoint, False, self._random, self.lateness)
+        self._set_members(self.members)
+        return self.addresses[endpoint]
 
     def _note_election(self, term: int, now: float) -> None:
         if term > max((node.status.term for node in self.nodes.values()), default=term):
@@ -207,10 +182,10 @@ class Topology:
         """Have the nodes that have just spoken owe the highest index that is known to be committed."""
         committed = max(status.commit_index for status in self._statuses(now))
         for node in self.nodes.values():
-            if now < node.status_at + DEPOSED_S and node.owed <= node.status.applied_index < committed:
+            if now < node.status_at + times.STATUS_OVERDUE_S and node.owed <= node.status.applied_index < committed:
                 node.owed, node.owed_at = committed, now
-                if now < self._round_at + DEPOSED_S:
-                    node.recheck_at = now + LIVELY_S
+                if now < self._round_at + times.STATUS_OVERDUE_S:
+                    node.recheck_at = now + times.LIVELY_PROBE_S
 
     def heard(self, endpoint: str, node_id: int | None, at: float) -> None:
         """Bytes came through an address at this time, from this node if that is known."""
@@ -226,7 +201,7 @@ class Topology:
         address = self.addresses[endpoint]
         address.asking, address.answers, address.ended_at = False, answered, now
         if answered:
-            address.took_s = min(now - address.asked_at, SILENT_S)
+            address.took_s = min(now - address.asked_at, times.MOVE_CALLS_S)
             self._usual_s = min(each.took_s for each in self.addresses.values() if each.answers)
         if self._hint == endpoint and address.asked_at >= self._hinted_at:
             self._hint = None
@@ -246,49 +221,63 @@ class Topology:
 
     def changed(self, node_id: int | None, now: float) -> None:
         """A watch has heard of a change from a node."""
-        if now < self._changed_at + WORK_S:
-            self._works_until = now + WORK_S
-        if now < self._changed_at + LIVELY_S and (node := self.nodes.get(node_id)):
-            node.lively_until = now + 2 * LIVELY_S
+        if now < self._changed_at + times.REFRESH_S:
+            self._works_until = now + times.REFRESH_S
+        if now < self._changed_at + times.LIVELY_PROBE_S and (node := self.nodes.get(node_id)):
+            node.lively_until = now + 2 * times.LIVELY_PROBE_S
         self._changed_at = now
 
     def placed(self, node_id: int | None, now: float) -> None:
         """A watch begins to wait at a node. If a change came a moment ago, the program takes turns, as with a lock."""
-        if now < self._changed_at + PROBE_S and (node := self.nodes.get(node_id)):
-            node.lively_until = now + 2 * LIVELY_S
+        if now < self._changed_at + times.QUESTION_S and (node := self.nodes.get(node_id)):
+            node.lively_until = now + 2 * times.LIVELY_PROBE_S
 
-    def called(self, calls: int, now: float) -> None:
-        """So many calls of the program were answered since the core was last told."""
-        self._calls += calls
+    def overloaded(self, until: float) -> None:
+        """Until this time, bear the cluster's silence and open no further connections for calls."""
+        self._busy_until = until
+        for address in self.addresses.values():
+            address.paced_until = max(address.paced_until, until)
+
+    def catch_up(self, now: float) -> None:
+        """Take in what calls and dials have noted at the addresses."""
+        self._excuse_s = max(address.excuse_s(now) for address in self.addresses.values())
+        for endpoint, address in self.addresses.items():
+            self.heard(endpoint, None, address.answered_at)
+            self._calls, address.replies = self._calls + address.replies, 0
         works = self._calls >= WORK_CALLS
         if works:
-            self._works_until = now + WORK_S
-        if works or now >= self._counted_at + WORK_S:
+            self._works_until = now + times.REFRESH_S
+        if works or now >= self._counted_at + times.REFRESH_S:
             self._calls, self._counted_at = 0, now
 
     def replaced(self) -> None:
         """Another cluster answers at the given addresses."""
-        self.nodes, self.members, self._hint, self._term, self._round_at = {}, {}, None, 0, -math.inf
+        self.nodes, self._hint, self._term, self._round_at = {}, None, 0, -math.inf
+        self._set_members({})
         for address in self.addresses.values():
             address.node_id = None
 
     def keep_up(self, now: float) -> bool:
         """A round is due. Begin it, unless the program is idle and all is well; whether anything has changed."""
-        is_idle = now >= self._works_until and now < self._round_at + IDLE_REFRESH_S
-        if (is_idle or now < self.busy_until) and self._is_all_well(now):
-            self._spared_at = now
+        is_idle = now >= self._works_until and now < self._round_at + times.IDLE_S
+        if (is_idle or now < self._busy_until) and self._is_all_well(now):
+            self._spared_at, self._wants_members = now, True
             return True
         return self.look(now, troubled=False)
 
     def _is_all_well(self, now: float) -> bool:
-        if not self._settled or any(each.doubted and not each.failed for each in self.addresses.values()):
+        if not self._settled or any(each.doubted and not each.failures for each in self.addresses.values()):
             return False
         return any(status.cluster_version >= ALL_FEATURES for status in self._statuses(now))
 
     def look(self, now: float, *, troubled: bool) -> bool:
         """Begin a round, unless the last one is too recent; whether one has begun."""
-        gap_s = LOOK_S if troubled and self._settled and self._troubled else max(self.interval_s, self._pause_s(now))
-        if now < self._round_at + gap_s or (now < self.busy_until and self._is_all_well(now)):
+        gap_s = (
+            times.SUSPECT_S
+            if troubled and self._settled and self._troubled
+            else max(self.interval_s, self._pause_s(now))
+        )
+        if now < self._round_at + gap_s or (now < self._busy_until and self._is_all_well(now)):
             return False
         self._begin_round(now, troubled=troubled)
         return True
@@ -302,10 +291,13 @@ class Topology:
 
     def _waited_s(self, asked: Address | Node, now: float) -> float:
         """How long a node or an address has been silent beyond the usual; minus infinity if no answer is awaited."""
-        return now - asked.unheard_since - self._usual_s - self.own_delay_s
+        return now - asked.unheard_since - self._usual_s - self._excuse_s
 
     def _is_silent(self, asked: Address | Node, now: float) -> bool:
-        return self._waited_s(asked, now) >= SILENT_S and now >= asked.heard_at + LOOK_S + SILENT_S
+        return (
+            self._waited_s(asked, now) >= times.MOVE_CALLS_S
+            and now >= asked.heard_at + times.SUSPECT_S + times.MOVE_CALLS_S
+        )
 
     def _statuses(self, now: float) -> list[NodeStatus]:
         """The latest status of each node that has not fallen silent since."""
@@ -331,30 +323,39 @@ class Topology:
             endpoint
             for endpoint, address in self.addresses.items()
             if address.given or address.node_id is not None
-            if not address.failed and not self._is_silent(address, now)
+            if not address.failures and not self._is_silent(address, now)
         ]
 
     def _fit(self, now: float) -> dict[str, NodeStatus]:
         """The usable addresses that lead to fit nodes, the members' own first."""
         fit = {}
-        for endpoint in sorted(self._usable(now), key=lambda each: self.only_node(each) is None):
+        for endpoint in sorted(self._usable(now), key=lambda each: self.addresses[each].only_node is None):
             address = self.addresses[endpoint]
             if address.node_id is not None and not address.doubted and not self.faults(address.node_id, now):
                 fit[endpoint] = self.nodes[address.node_id].status
         return fit
-
-    def only_node(self, endpoint: str) -> int | None:
-        """The one node to which an address can lead; None if it may lead to several."""
-        only = (node_id for node_id, own in self.members.items() if own == endpoint or len(self.members) == 1)
-        return next(only, None)
 
     def answers(self) -> dict[str, NodeStatus]:
         """The status at each address that answered its latest question."""
         return {
             endpoint: self.nodes[address.node_id].status
             for endpoint, address in self.addresses.items()
-            if address.answers and not address.failed and address.node_id is not None
+            if address.answers and not address.failures and address.node_id is not None
         }
+
+    def survey(self, now: float, attempt_s: float) -> Survey | None:
+        """What all nodes said when they were asked last; None before that. A call's attempt may take so long."""
+        answers, at = self.answers(), max(address.ended_at for address in self.addresses.values())
+        if at == -math.inf:
+            return None
+        away = [name for name, each in self.addresses.items() if name not in answers and each.is_away(now, attempt_s)]
+        return Survey(
+            at=at,
+            answers=tuple(answers.values()),
+            silent=tuple(endpoint for endpoint in away if self.addresses[endpoint].given),
+            complete=len(answers) + len(away) == len(self.addresses),
+            refusal=next((each.refusal for each in self.addresses.values() if each.refusal), None),
+        )
 
     def _named(self, now: float) -> list[str]:
         """The leader's address, once for each usable address whose node names it in the latest term."""
@@ -388,7 +389,9 @@ class Topology:
         awaited = [each for each in self.addresses.values() if each.asking and not self._is_silent(each, now)]
         if len(self.addresses) == 1 or not awaited:
             return False
-        return now < self._round_at + DEPOSED_S or (not self.answers() and any(address.given for address in awaited))
+        return now < self._round_at + times.STATUS_OVERDUE_S or (
+            not self.answers() and any(address.given for address in awaited)
+        )
 
     @property
     def trusted_until(self) -> float:
@@ -410,7 +413,7 @@ class Topology:
         return (
             max(address.rest_until, now),
             address.doubted or (node_id is not None and bool(self.faults(node_id, now))),
-            self._waited_s(address, now) >= DEPOSED_S,
+            self._waited_s(address, now) >= times.STATUS_OVERDUE_S,
             node_id is not None and self.members.get(node_id) in {*usable} - {endpoint},
         )
 
@@ -423,7 +426,7 @@ class Topology:
 
     def misses_leader(self, placed_for: str, node_id: int | None) -> bool:
         """Whether a watch that wants the leader should move: it was placed for another target, and is at a follower."""
-        leader = self.only_node(self.target or "") if self.leads and placed_for != self.target else None
+        leader = self.addresses[self.target or ""].only_node if self.leads and placed_for != self.target else None
         return None not in {leader, node_id} and leader != node_id
 
     def _is_lost(self, address: Address, node: Node | None, use: Use, now: float) -> bool:
@@ -433,13 +436,13 @@ class Topology:
             return True
         if node is None:
             return use is Use.SILENT_CALLS  # not even its greeting was answered
-        if waited_s < DEPOSED_S and (waited_s > -math.inf or node.status_at < self._elected_at):
+        if waited_s < times.STATUS_OVERDUE_S and (waited_s > -math.inf or node.status_at < self._elected_at):
             return False  # its next status may clear it
         return any(fault is not Fault.SILENT for fault in self.faults(node.status.node_id, now))
 
     def _has_lost_patience(self, ends: Iterable[Address | Node], use: Use, waited_s: float, now: float) -> bool:
         if use in {Use.WATCH, Use.DIAL}:
-            return waited_s >= IMPATIENT_S
+            return waited_s >= times.MOVE_WATCHES_S
         return use is not Use.UPLOAD and any(self._is_silent(end, now) for end in ends)
 
     # --- what is asked ----------------------------------------------------------------------------------------------
@@ -456,7 +459,11 @@ class Topology:
 
     def _lacking(self, now: float, watched: Collection[int]) -> list[str]:
         named, fit = self._named(now), self._fit(now)
-        swift = {each: status for each, status in fit.items() if self._waited_s(self.addresses[each], now) < DEPOSED_S}
+        swift = {
+            each: status
+            for each, status in fit.items()
+            if self._waited_s(self.addresses[each], now) < times.STATUS_OVERDUE_S
+        }
         if self._spread or not swift:
             return [*named, *self.members.values()]
         unreached = {*watched} - {status.node_id for status in fit.values()}
@@ -465,12 +472,20 @@ class Topology:
 
     def _may_recover(self, address: Address, now: float) -> bool:
         """Whether an address is about to show if it serves. After a failover, further dials would slow all others."""
-        return address.in_rush or (self._is_outdated(address) and self._waited_s(address, now) < DEPOSED_S)
+        return now < address.rush_until or (
+            self._is_outdated(address) and self._waited_s(address, now) < times.STATUS_OVERDUE_S
+        )
+
+    def spares(self, now: float, reached: Collection[str]) -> list[str]:
+        """The addresses for a call that has tried all. In a rush, it must be lost at one that has reached no node."""
+        rushed = [name for name, each in self.addresses.items() if now < each.rush_until]
+        waits = any(name in reached or not self.addresses[name].doubted for name in rushed)
+        return [] if waits else [*self.members.values()]
 
     def _is_outdated(self, address: Address) -> bool:
         """Whether the last status at a working address is older than the news of an election."""
         node = self.nodes.get(address.node_id)
-        return node is not None and node.status_at < self._elected_at and not address.failed
+        return node is not None and node.status_at < self._elected_at and not address.failures
 
     def _needs_leader(self, named: list[str], fit: dict[str, NodeStatus], swift: dict[str, NodeStatus]) -> bool:
         """Whether the leader's own address is needed, although some fit nodes answer in time."""
@@ -495,7 +510,7 @@ class Topology:
 
     def questions(self, now: float, watched: Collection[int]) -> list[str]:
         """The addresses to ask now, if watches wait at these nodes. From now on they count as asked."""
-        probed = {self._way_to(node_id) for node_id in self.probes(now, watched)}
+        probed = {self._way_to(node_id) for node_id in self.probes(now, watched)} | {self._asked_for_members(now)}
         if any(self._is_suspect(node_id, now) for node_id in watched):
             self.look(now, troubled=True)
         asked = []
@@ -507,11 +522,25 @@ class Topology:
                 address.unheard_since = min(address.unheard_since, now)
         return asked
 
+    def _members_due(self) -> float:
+        """When one node is asked for the members, because no round or probe has told them."""
+        return max(self._members_at, self._busy_until) if self._names_nodes or self._wants_members else math.inf
+
+    def _asked_for_members(self, now: float) -> str | None:
+        """The addresses take turns. If one fails, the next is asked; if none is left, the client waits again."""
+        if now < self._members_due() or self._is_asking():
+            return None
+        untried = [each for each in self._usable(now) if self.addresses[each].asked_at < self._members_at]
+        if len(untried) < 2:
+            self._members_at, self._wants_members = now + times.REFRESH_S, False
+        turns = {name: (max(each.rest_until, now), each.ended_at) for name, each in self.addresses.items()}
+        return min(untried or turns, key=turns.__getitem__)
+
     def _is_due(self, address: Address, now: float) -> bool:
         """Whether an address is asked: when it is new or outdated, once in a round, and again during an election."""
-        if _is_unexplored(address) or (self._is_outdated(address) and address.asked_at < self._elected_at):
+        if address.is_unexplored() or (self._is_outdated(address) and address.asked_at < self._elected_at):
             return True
-        if now >= self._round_at + PROBE_S:
+        if now >= self._round_at + times.QUESTION_S:
             return False
         return address.asked_at < self._round_at or now >= self._again_at(address, now)
 
@@ -522,11 +551,11 @@ class Topology:
         if confirmed or node is None or not (address.answers and self._is_asking()):
             return math.inf
         # A node that still hears its leader wants no other one yet. So a busy leader causes few questions.
-        content_s = LOOK_S - _unheard_s(node.status, node.status.leader_id, default=LOOK_S)
+        content_s = times.SUSPECT_S - _unheard_s(node.status, node.status.leader_id, default=times.SUSPECT_S)
         return address.ended_at + max(self._pause_s(now), content_s)
 
     def _pause_s(self, now: float) -> float:
-        return min(PROBE_S, max(ASK_AGAIN_S, (now - self._sought_since) * ASK_AGAIN_SHARE))
+        return min(times.QUESTION_S, max(times.ELECTION_POLL_S, (now - self._sought_since) * ASK_AGAIN_SHARE))
 
     def _probe_at(self, node_id: int) -> float:
         """When a node with watches is asked next. That is of no use if there is no other node."""
@@ -534,8 +563,8 @@ class Topology:
         if node is None or max(len(self.members), len(self.nodes)) < 2:
             return math.inf
         last = max(node.heard_at, node.probed_at)
-        quiet_s = PROBE_S if last < self._works_until else IDLE_PROBE_S
-        return min(node.recheck_at, last + (LIVELY_S if last < node.lively_until else quiet_s))
+        quiet_s = times.QUESTION_S if last < self._works_until else times.IDLE_PROBE_S
+        return min(node.recheck_at, last + (times.LIVELY_PROBE_S if last < node.lively_until else quiet_s))
 
     def _way_to(self, node_id: int) -> str | None:
         """The address that is most likely to lead to a node."""
@@ -549,35 +578,28 @@ class Topology:
         if node is None or node.probed_at <= self._round_at:
             return False
         if node.unheard_since < math.inf:
-            return self._waited_s(node, now) >= DEPOSED_S
+            return self._waited_s(node, now) >= times.STATUS_OVERDUE_S
         return node.behind or bool(self.faults(node_id, now))
 
     def wake_at(self, now: float, watched: Collection[int]) -> float:
         """When a choice may change without a new fact."""
         awaited = any(node.unheard_since < math.inf and not self._is_silent(node, now) for node in self.nodes.values())
         if awaited or self._is_asking():
-            moments = [*self._turning_points(now), *map(self._probe_at, watched), now + DEPOSED_S]
-            return max(now + ASK_AGAIN_S, min(each for each in moments if each >= now) + 0.001)
-        rested = [address.rest_until for address in self.addresses.values() if _is_unexplored(address)]
-        return min([*map(self._probe_at, watched), *rested], default=math.inf)
+            moments = [*self._turning_points(now), *map(self._probe_at, watched), now + times.STATUS_OVERDUE_S]
+            return max(now + times.ELECTION_POLL_S, min(each for each in moments if each >= now) + 0.001)
+        rested = [address.rest_until for address in self.addresses.values() if address.is_unexplored()]
+        return min([*map(self._probe_at, watched), *rested, self._members_due()])
 
     def _turning_points(self, now: float) -> Iterator[float]:
         """The times at which missing answers begin to mean more, or another question may be asked."""
         ends: list[Address | Node] = [*self.addresses.values(), *self.nodes.values()]
         for end in ends:
-            since = end.unheard_since + self._usual_s + self.own_delay_s
-            yield from (since + each for each in (DEPOSED_S, IMPATIENT_S, SILENT_S))
-            yield end.heard_at + LOOK_S + SILENT_S
+            since = end.unheard_since + self._usual_s + self._excuse_s
+            yield from (since + each for each in (times.STATUS_OVERDUE_S, times.MOVE_WATCHES_S, times.MOVE_CALLS_S))
+            yield end.heard_at + times.SUSPECT_S + times.MOVE_CALLS_S
         for address in self.addresses.values():
             yield from (address.rest_until, self._again_at(address, now))
-        yield from (self._round_at + each for each in (self.interval_s, DEPOSED_S, LOOK_S))
-
-
-def _is_unexplored(address: Address) -> bool:
-    """Whether an address is new, or is a given one that has just failed: it may lead to another cluster now."""
-    if address.given:
-        return address.failed and address.asked_at < address.heard_at
-    return address.asked_at == -math.inf
+        yield from (self._round_at + each for each in (self.interval_s, times.STATUS_OVERDUE_S, times.SUSPECT_S))
 
 
 def _leaders(statuses: dict[str, NodeStatus]) -> list[str]:
@@ -598,8 +620,8 @@ def _unheard_s(status: NodeStatus, node_id: int | None, default: float = 0.0) ->
 def _is_cut_off(status: NodeStatus, others: Iterable[NodeStatus]) -> bool:
     """See `Fault.CUT_OFF`."""
     if status.role == "leader":
-        unheard = [_unheard_s(status, member.node_id) >= LOOK_S for member in status.members if member.voter]
+        unheard = [_unheard_s(status, member.node_id) >= times.SUSPECT_S for member in status.members if member.voter]
         return 2 * sum(unheard) >= len(unheard) > 0
     leaders = [other for other in others if other.role == "leader" and other.term >= status.term]
     by_leader_s = max((_unheard_s(leader, status.node_id) for leader in leaders), default=0.0)
-    return max(_unheard_s(status, status.leader_id), by_leader_s) >= LOOK_S
+    return max(_unheard_s(status, status.leader_id), by_leader_s) >= times.SUSPECT_S

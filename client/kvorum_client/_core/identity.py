@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._topology.survey import knowledge
+from kvorum_client._core.survey import knowledge
 
 if TYPE_CHECKING:
     from kvorum_client.results import NodeStatus

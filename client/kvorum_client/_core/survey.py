@@ -5,13 +5,14 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client._base.times import MEMBER_GONE_S
+
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvorum_client.results import NodeStatus
 
-HEARD_MS: Final = 3000
-"""Members speak to each other at least once a second; one that was heard more recently than this is there."""
+HEARD_MS: Final = int(MEMBER_GONE_S * 1000)
 
 
 @dataclass(frozen=True, slots=True)
