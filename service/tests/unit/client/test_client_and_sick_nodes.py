@@ -305,6 +305,7 @@ def test_quiet_program_follows_a_cluster_that_moves(addresses, pause_s):
 
         async with programs.client() as client:
             writing = asyncio.ensure_future(write())
+            await asyncio.sleep(1)
             for _ in range(3):
                 new = world.add_node()
                 assert (await made(world, 0, Action.ADD, new)).ok
