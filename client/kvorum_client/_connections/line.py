@@ -91,14 +91,12 @@ class Line:
                         return reply
                     self.received = bytearray()
                 self.received += data
-                if self.received and (end := self._scanner.find_end(self.received, 0)):
+                if end := self._scanner.find_end(self.received, 0):
                     return method.decode(bytes(self.received), sequence) if end == len(self.received) else None
                 left_s = until - monotonic()
-        except (BlockingIOError, KvorumError, UnicodeError) as problem:
+        except (OSError, KvorumError, UnicodeError) as problem:
             pass_on(problem)
-        except OSError as problem:
-            pass_on(problem)
-            self._broken = True
+            self._broken |= not isinstance(problem, BlockingIOError | KvorumError | UnicodeError)
         return None
 
     def _send(self, data: bytes) -> None:

@@ -76,7 +76,7 @@ class LeaderTracker:
         strategy: Strategy = Strategy.LEADER,
         on_leader: Callable[[str], None] | None = None,
     ) -> None:
-        self._new_pool = lambda address: new_pool(address, Monitor(self.greeted, self.look_around, self.reconsider))
+        self._new_pool, self._monitor = new_pool, Monitor(self.greeted, self.look_around, self.reconsider)
         self._ask_status = ask_status
         self._random = random
         self.strategy = strategy
@@ -91,7 +91,7 @@ class LeaderTracker:
         self.topology = Topology(
             self.configured, random, refresh_s=refresh_s, interval_s=discovery_interval_s, spread=spread
         )
-        self.pools = {name: self._new_pool(address) for name, address in self.topology.addresses.items()}
+        self.pools = {name: new_pool(address, self._monitor) for name, address in self.topology.addresses.items()}
         self.cluster_version: int | None = None
         """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
         self.placements = {at_leader: Placement(random) for at_leader in (False, True)}
@@ -248,7 +248,7 @@ class LeaderTracker:
         if endpoint not in self.pools and len(self.pools) < len(self.configured) + LEARNED_ENDPOINTS_MAX:
             with contextlib.suppress(ValueError):
                 split_endpoint(endpoint)
-                self.pools[endpoint] = self._new_pool(self.topology.discovered(endpoint))
+                self.pools[endpoint] = self._new_pool(self.topology.discovered(endpoint), self._monitor)
         return endpoint in self.pools
 
     # --- carrying choices out ---------------------------------------------------------------------------------------
