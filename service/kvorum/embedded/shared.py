@@ -109,9 +109,8 @@ class SharedNode:
         began = monotonic()
         while not self._left:
             self._check_directory()
-            defers = not self._can_own() and monotonic() - began < DEFER_S and has_candidate(self._path)
             try:
-                if not defers:
+                if not self._defers(monotonic() - began):
                     self._take_over()
             except ClaimedError:
                 if monotonic() - began >= claimed_s:
@@ -122,6 +121,10 @@ class SharedNode:
             if self._node is not None or self._dial_line():
                 return
             sleep(POLL_S)
+
+    def _defers(self, waited_s: float) -> bool:
+        """Whether to leave the directory, for now, to a process that would own it."""
+        return not self._can_own() and waited_s < DEFER_S and has_candidate(self._path)
 
     def decline(self) -> None:
         """Go on as without ``own``."""
