@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from cluster.commands import Kubectl, run, say
+from cluster.commands import Kubectl, not_yet, run, say, wait_until
 from cluster.earlier import unpack
 from cluster.nodes import node_of
 from cluster.release import CHART, NAME, pod_is_ready
@@ -58,6 +58,14 @@ def follow(said, folder):
     run(["bash", "-c", command.replace("CHART", str(CHART))], directory=folder, timeout_s=600)
 
 
+def is_restored(release):
+    revision = release.kubectl.get("statefulset", NAME)["status"]["updateRevision"]
+    pods = release.pods().values()
+    found = [pod["metadata"]["labels"]["controller-revision-hash"] for pod in pods if pod_is_ready(pod)]
+    if found != [revision] * 4:
+        not_yet(f"Ready are {found}")
+
+
 @pytest.mark.timeout(1800)
 def test_automatic_rollback_keeps_five_voters_while_a_machine_is_drained(release, writers):
     """One upgrade waits for the drained pod in vain, and one has a bad value. Three pods would lose their quorum."""
@@ -77,10 +85,11 @@ def test_automatic_rollback_keeps_five_voters_while_a_machine_is_drained(release
         assert not any(pod_is_ready(pod) for pod in release.pods().values() if pod["spec"].get("nodeName") == machine)
 
         for value in ("reads.consistencyLevel=leader", "config.consensus.election_timeout_ms=-1"):
-            said = failed_upgrade(release, value, "--timeout=75s")
+            said = failed_upgrade(release, value, "--timeout=120s")
 
             assert "their number stays 5" in said
             assert spec(release) == before
+            wait_until(lambda: is_restored(release), "four pods run the earlier revision", 600, pause_s=3)
             assert release.view(f"{NAME}-1").voters == [0, 1, 2, 3, 4]
             running.go_on()
     finally:

@@ -17,6 +17,7 @@ import re
 import socket
 import ssl
 import sys
+import time
 import urllib.error
 import urllib.request
 from pathlib import Path
@@ -27,6 +28,8 @@ SCALE = Path("/etc/kvorum-scale/replicas")
 HTTP_PORT = 8090
 GAP = 10
 """After so many ordinals without a pod, no further pod is looked for."""
+PATIENCE_S = 120
+"""How long a rollback waits for a pod to spare."""
 STEPS = ("none", "accept", "use", "require")
 UNITS = {"m": 1e-3, "": 1, "k": 1e3} | {
     letter + binary: base**power
@@ -221,14 +224,16 @@ class Record:
             call("DELETE", self._path)
 
 
-def restore(path: str, live: Any, target: Any) -> None:
+def apply(path: str, live: Any, target: Any) -> None:
     """Give the StatefulSet all of the target but its number. Write as Helm did, or its next upgrade meets conflicts."""
     (helm, *_) = (
         each for each in live["metadata"]["managedFields"] if "f:serviceName" in each["fieldsV1"].get("f:spec", {})
     )
     path += f"?fieldManager={helm['manager']}"
     before, annotations = live["metadata"]["annotations"], target["metadata"]["annotations"]
+    unchanged = {"resourceVersion": live["metadata"]["resourceVersion"]}
     if helm["operation"] == "Apply":
+        target["metadata"] |= unchanged
         annotations |= {key: value for key, value in before.items() if key.startswith("meta.helm.sh/")}
         target["spec"]["replicas"] = live["spec"]["replicas"]
         call("PATCH", f"{path}&force=true", target, "apply-patch+yaml")
@@ -239,12 +244,34 @@ def restore(path: str, live: Any, target: Any) -> None:
         restarted = "kubectl.kubernetes.io/restartedAt"  # without it, pods that were never updated would restart
         if when := live["spec"]["template"]["metadata"]["annotations"].get(restarted):
             spec["template"]["metadata"]["annotations"][restarted] = when
-    call("PATCH", path, {"metadata": {"annotations": annotations}, "spec": spec}, "strategic-merge-patch+json")
+    call(
+        "PATCH",
+        path,
+        {"metadata": {"annotations": annotations, **unchanged}, "spec": spec},
+        "strategic-merge-patch+json",
+    )
+
+
+def restore(wanted: Any, target: Any) -> bool:
+    """Whether the pods go back. The failed upgrade may still be replacing one, and the quorum may need that one."""
+    path, end = statefulset_path(wanted), time.monotonic() + PATIENCE_S
+    while live := get(path):
+        try:
+            if not rollout_refusal(wanted, live):
+                apply(path, live, target)
+                return True
+        except urllib.error.HTTPError as error:
+            if error.code != http.HTTPStatus.CONFLICT:
+                raise
+        if time.monotonic() >= end:
+            break
+        time.sleep(1)
+    return False
 
 
 def check_rollback(wanted: Any) -> str | None:
     """Why Helm must not apply the stored manifest. After a failed upgrade, the pods return to it all the same."""
-    messages, live = wanted["messages"], None
+    messages = wanted["messages"]
     if wanted["useApi"]:
         live = get(statefulset_path(wanted))
         running = live["spec"]["replicas"] if live else orphans(wanted) or wanted["replicas"]
@@ -256,12 +283,9 @@ def check_rollback(wanted: Any) -> str | None:
     refusal = too_old or messages["number"]
     if not (record := Record.find(wanted)):
         return f"{refusal}\n\n{messages['pending']}".replace("RUNNING", str(running))
-    try:
-        if not too_old and live and record.undoes_failure() and not rollout_refusal(wanted, live):
-            restore(statefulset_path(wanted), live, record.statefulset(wanted["name"]))
-            refusal = messages["restored"]
-    finally:
-        record.delete()
+    record.delete()
+    if not too_old and record.undoes_failure() and restore(wanted, record.statefulset(wanted["name"])):
+        refusal = messages["restored"]
     return refusal.replace("RUNNING", str(running)).replace("REVISION", record.target)
 
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import base64
 import gzip
 import importlib.util
+import itertools
 import json
 import re
 import shutil
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -85,7 +87,7 @@ class Running:
         config = "" if step == "none" else f'[tls]\npeers = "{step}"\n'
         annotations = {"kvorum.io/pod-template": template, "kvorum.io/replica-count": "3"}
         self.statefulset = {
-            "metadata": {"name": "kvorum", "generation": 7, "annotations": annotations},
+            "metadata": {"name": "kvorum", "generation": 7, "resourceVersion": "1", "annotations": annotations},
             "spec": {
                 "replicas": len(states),
                 "template": {"metadata": {"annotations": {"kvorum.io/config": config}}},
@@ -96,6 +98,7 @@ class Running:
         self.objects = {"kvorum": self.statefulset}
         self.writes = []
         self.status_port = None
+        self.later = lambda: None
         for ordinal, state in enumerate(states):
             metadata = {"labels": {"controller-revision-hash": "old" if state == "O" else "new"}}
             metadata |= {"deletionTimestamp": "now"} if state == "T" else {}
@@ -126,6 +129,7 @@ class Running:
         spec.loader.exec_module(hook)
         hook.get = lambda path: self.objects.get(path.rpartition("/")[2]) or None
         hook.call = lambda method, path, body=None, _kind=None: self.writes.append((method, path.split("/")[-1], body))
+        hook.time = SimpleNamespace(monotonic=itertools.count().__next__, sleep=lambda _: self.later())
         hook.HTTP_PORT = self.status_port
         if not self.status_port:
             hook.version_refusal = lambda _: None
@@ -356,8 +360,8 @@ def rolling_back(running: Running, target: str, manager: str = "helm") -> Runnin
     ("states", "target", "manager", "said", "writes"),
     [
         ("RRR", "deployed", "helm", None, []),
-        ("DRRRR", "deployed", "helm", "their number stays 5", ["PATCH", "DELETE"]),
-        ("R", "deployed", "helm", "their number stays 1", ["PATCH", "DELETE"]),
+        ("DRRRR", "deployed", "helm", "their number stays 5", ["DELETE", "PATCH"]),
+        ("R", "deployed", "helm", "their number stays 1", ["DELETE", "PATCH"]),
         ("RRRRR", "deployed", "helm-controller", "their number stays 5", ["PATCH"]),
         ("DDRRR", "deployed", "helm", "from 5 to 3. Nothing was changed", ["DELETE"]),  # no pod to spare
         ("RRRRR", "superseded", "helm", "--revision 1 ", ["DELETE"]),
@@ -382,12 +386,21 @@ def test_hook_restores_the_pod_template_without_the_number(operation, replicas):
 
     running.refusal_of_hook(job="rollback")
 
-    (_, path, body), (_, deleted, _) = running.writes
+    (_, deleted, _), (_, path, body) = running.writes
     assert path.startswith("kvorum?fieldManager=helm")
     assert body["spec"]["template"]["spec"] == pods(render())["server"]["spec"]
     assert body["spec"].get("replicas") == replicas
     assert ("noon" in str(body)) is (operation == "Update")
     assert deleted == "sh.helm.release.v1.kvorum.v3"
+
+
+def test_hook_restores_the_pods_once_one_can_be_spared():
+    """One pod is drained, and the failed upgrade is still replacing another. A third would cost the quorum."""
+    running = rolling_back(scaled("DRTRR", "3"), "deployed")
+    running.later = lambda: running.writes.append(running.objects["kvorum-2"]["metadata"].pop("deletionTimestamp"))
+
+    assert "their number stays 5" in running.refusal_of_hook(job="rollback")
+    assert [running.writes[1], running.writes[2][0]] == ["now", "PATCH"]
 
 
 @pytest.mark.parametrize(("job", "ahead"), [("rollback", 0), ("rollback", 1), ("preflight", 1)])
