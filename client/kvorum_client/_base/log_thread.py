@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client._base import beside_gevent
 from kvorum_client._base.inline import here
 from kvorum_client._base.interrupts import pass_on, sheltered
+from kvorum_idl._clock import sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -28,6 +29,8 @@ LINES_MAX: Final = 10_000
 PATIENCE_S: Final = 0.5
 """How long a loop waits for its line, so that a test finds the line right afterwards. The shortest lease bears that."""
 FLUSH_S: Final = 3.0
+GATHER_S: Final = 0.02
+"""Lines for which nobody waits are written in batches. To wake the thread for each would cost more than the line."""
 
 _log: Final = logging.getLogger("kvorum")
 _patience: Final[ContextVar[float | None]] = ContextVar("see patient", default=None)
@@ -37,6 +40,7 @@ class _Writer:
     def __init__(self) -> None:
         self._errands: SimpleQueue[Callable[[], object]] = SimpleQueue()
         self._lost = 0
+        self._is_awaited = False
         self._is_stalled = False
         """Somebody has waited in vain, so nobody waits until all is written."""
 
@@ -54,7 +58,10 @@ class _Writer:
             except BaseException:  # noqa: BLE001 - of the program's filter or handler
                 with contextlib.suppress(Exception):
                     sys.excepthook(*sys.exc_info())
-            self._is_stalled = self._is_stalled and not self._errands.empty()
+            if self._errands.empty():
+                self._is_stalled = False
+                if not self._is_awaited:
+                    sleep(GATHER_S)
 
     def put(self, work: Callable[[], object], patience_s: float, *, may_drop: bool) -> None:
         if may_drop and self._errands.qsize() >= LINES_MAX:
@@ -63,6 +70,7 @@ class _Writer:
                 self._errands.put(self._tell_lost)
             return
         (context := copy_context()).run(_patience.set, None)
+        self._is_awaited = patience_s > 0
         self._errands.put(partial(context.run, work))
         if patience_s and not self._is_stalled:
             self.wait(patience_s)

@@ -178,8 +178,8 @@ class KeptLease:
         self._set_alarm(self._end)
 
     def _stand_in(self) -> None:
-        """On the spare loop, while the lease's own loop is blocked."""
-        is_due = self._loop.time() > self._sent + self._ttl / RENEWALS
+        """On the spare loop, while the lease's own loop is blocked. A lease that counts as lost stays so."""
+        is_due = self._sent + self._ttl / RENEWALS < self._loop.time() < self._end
         if is_due and not self.ended and (self._spare_renewal is None or self._spare_renewal.done()):
             self._spare_renewal = asyncio.create_task(self._renew_on_spare())
 
@@ -346,7 +346,8 @@ class Renewal(KeptLease):
         except KvorumError as error:
             pass_on(error)
             self._soon(self.give_up)
-            if problem is None:
+            is_token_late = error._passing and self._loop.time() < self._end  # noqa: SLF001 - of this package
+            if problem is None and not is_token_late:
                 raise
 
 
