@@ -49,7 +49,7 @@ class _Writer:
             beside_gevent.start_thread(self._run)
         else:
             threading.Thread(target=self._run, name="kvorum log", daemon=True).start()
-        atexit.register(flush)
+        atexit.register(lambda: flush() or give_up())
 
     def _run(self) -> None:
         while True:
@@ -78,6 +78,13 @@ class _Writer:
     def _tell_lost(self) -> None:
         lost, self._lost = self._lost, 0
         _say(f"the log has stalled, and {lost} lines were dropped")
+
+    def drop_all(self) -> int:
+        with contextlib.suppress(Empty):
+            while True:
+                self._errands.get_nowait()
+                self._lost += 1
+        return self._lost
 
     def wait(self, seconds: float) -> bool:
         written: SimpleQueue[bool] = SimpleQueue()
@@ -123,6 +130,12 @@ def flush() -> bool:
     """Wait until all lines are written; False if that takes too long."""
     writer = _writers.get(os.getpid())
     return writer is None or writer.wait(FLUSH_S)
+
+
+def give_up() -> int:
+    """Drop the lines that wait, and return about how many. A thread that writes during Python's exit can abort it."""
+    writer = _writers.pop(os.getpid(), None)
+    return 0 if writer is None else writer.drop_all()
 
 
 def say(text: str) -> None:

@@ -56,7 +56,7 @@ class Worker:
 
     def _say_why(self) -> None:
         """An error says it by itself. A program that has asked for the end needs no warning."""
-        stop = self._taker.stop
+        stop = self._taker._stop  # noqa: SLF001 - of this package
         if stop.is_signalled:
             log_thread.say(f"queue {self._name!r}: the worker ends because of a signal")
         else:

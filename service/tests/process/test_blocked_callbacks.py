@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import http.client
 import os
 import signal
 import subprocess
@@ -15,12 +16,11 @@ import pytest
 import kvorum
 from kvorum.testing import find_free_ports
 from kvorum_client.database._aio.codecs import JsonCodec
-from tests.process import test_worker_programs as programs
-from tests.process.test_worker_command import probe
-from tests.process.test_worker_programs import WAIT_S, until
+from tests.process import shops
+from tests.process.shops import WAIT_S, until
 from tests.support.fork_server import KVORUM, kvorum_with, spawn
 
-url, shop = programs.url, programs.shop
+url, shop = shops.url, shops.shop
 
 LEASE_S = 3
 GATES = """
@@ -89,7 +89,10 @@ def test_worker_keeps_its_lease_and_its_probes_while_each_callback_blocks(shop):
             until((shop.folder / f"{name}.blocked").exists)
         time.sleep(LEASE_S + 0.5)
         assert [each for each in app.workers() if each.queues == [shop.folder.name]], names
-        assert probe(port, "/livez") == probe(port, "/readyz") == 200
+        for path in ("/livez", "/readyz"):
+            with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as probe:
+                probe.request("GET", path)
+                assert probe.getresponse().status == 200
         for name in names:
             (shop.folder / f"{name}.shut").unlink()
 
@@ -117,6 +120,24 @@ def test_worker_whose_output_nobody_reads_ends_jobs_and_exits(shop):
         assert "exited with code 1" in shop.dead("crash").error
         assert "KeyError" in shop.dead("bad").error
         shop.stop()
+
+
+def test_worker_whose_handler_hangs_runs_its_exit_handlers_and_says_why_it_ends(shop):
+    """Its stderr still works."""
+    hanging = """
+        from kvorum_client._base import log_thread; log_thread.FLUSH_S = 0.2
+        class Handler(logging.Handler):
+            def emit(self, record): time.sleep(600)
+        logging.basicConfig(handlers=[Handler()])
+        atexit.register(lambda parent=os.getpid(): os.getpid() == parent and print("cleaned up", flush=True))
+    """
+    shop.write(TASKS, hanging)
+    shop.start("--start-method", "fork")
+    shop.call("quick")
+    shop.stop()
+
+    assert "lines are lost; the worker ends because of SIGTERM" in shop.read()
+    assert "cleaned up" in shop.read()
 
 
 def test_parent_that_stays_blocked_ends_and_says_where(shop):

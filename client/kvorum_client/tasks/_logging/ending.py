@@ -75,7 +75,8 @@ def of_command() -> Iterator[None]:
         raise
     finally:
         if _is_stalled:
-            text = f"kvorum: the log is stalled, and its last lines are lost; {_reason or sys.exception()}\n"
+            lost, reason = log_thread.give_up(), _reason or sys.exception()
+            text = f"kvorum: the log is stalled, and about {lost} lines are lost; {reason}\n"
             for timer in threading.Timer(0, os.write, [2, text.encode()]), threading.Timer(EXIT_S, os._exit, [code]):
                 timer.daemon = True
                 timer.start()

@@ -64,7 +64,7 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
     """
     if outcome.kind != "failed" or outcome.logged:
         return outcome
-    tell = partial(_tell, dict(record), outcome, problem, served if app is None else app, wall())
+    tell = partial(_tell, record.copy(), outcome, problem, served if app is None else app, wall())
     if problem is not None or not log_thread.hand_over(tell):  # an error tracker may block, as a log does
         tell()
     return outcome._replace(logged=True)

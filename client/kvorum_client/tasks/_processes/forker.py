@@ -180,15 +180,18 @@ class _Server:
                         self._reap()
                     elif birth := self._obey():
                         return birth
-                for pid in [pid for pid, deadline in self._dying.items() if deadline < _clock.monotonic()]:
-                    del self._dying[pid]
-                    _kill_family(pid)
-                    os.kill(pid, signal.SIGKILL)
+                self._kill_overdue()
         except (EOFError, ConnectionError):
             return None
         finally:
             if os.getpid() == self._pid:
                 self._kill_all()
+
+    def _kill_overdue(self) -> None:
+        for pid in [pid for pid, deadline in self._dying.items() if deadline < _clock.monotonic()]:
+            del self._dying[pid]
+            _kill_family(pid)
+            os.kill(pid, signal.SIGKILL)
 
     def _kill_all(self) -> None:
         for pid in self._children:

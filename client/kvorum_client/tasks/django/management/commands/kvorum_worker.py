@@ -60,14 +60,16 @@ class Command(BaseCommand):
             options["queue"] = options["queue"] or named
             sql.close_before_fork()
             caches.close_all()
-            is_script = self._called_from_command_line and "kvorum_worker" in sys.argv and Path(sys.argv[0]).is_file()
-            load = _load_by_script if is_script else partial(_load_by_settings, backend, modules)
+            load = _load_by_script if self._is_script() else partial(_load_by_settings, backend, modules)
             with ending.of_command():
                 worker.work(app, worker.Settings.of(options), load=load)
         except (ImproperlyConfigured, worker.UsageError) as problem:
             raise CommandError(problem, returncode=2) from None
         except KvorumError as problem:
             raise CommandError(problem) from None
+
+    def _is_script(self) -> bool:
+        return bool(self._called_from_command_line) and "kvorum_worker" in sys.argv and Path(sys.argv[0]).is_file()
 
 
 def _warnings(app: SiteTasks, asked: Sequence[str], named: list[str]) -> Iterator[str]:
