@@ -119,3 +119,47 @@ async def test_refusals_say_what_keeps_the_node_from_knowing_who_asks(nodes, mon
             with pytest.raises(PermissionDeniedError, match=why):
                 async with client.watch(b"k", from_version=1) as watch:
                     await anext(aiter(watch))
+
+
+async def test_many_refusals_read_the_file_once_and_send_nothing_twice(nodes, shown, tmp_path, monkeypatch) -> None:
+    """But the first refusal after a change of the file leads to the new token."""
+    monkeypatch.setattr(tokens, "LOOK_S", 1e9)
+    file, reads, token_in = tmp_path / "token", [], tokens._token_in
+    file.write_text("kvorum_old")
+    refused = {"error": "not allowed", "error_code": "UNAUTHENTICATED"}
+    nodes[0].on("get", lambda _: {"found": False, "value": b""} | ({} if shown[-1] == "kvorum_newer" else refused))
+    async with KvorumClient([nodes[0].endpoint], token=Token(file=file), connections_max=1) as client:
+        monkeypatch.setattr(tokens, "_token_in", lambda text: reads.append(text) or token_in(text))
+        for _ in range(20):
+            with pytest.raises(PermissionDeniedError):
+                await client.get(b"k")
+        assert (len(reads), nodes[0].count("get")) == (2, 20)
+        file.write_text("kvorum_newer")
+        assert await client.get(b"k") is None
+
+
+async def test_token_that_came_before_the_nodes_knew_it_is_shown_again(nodes, shown, tmp_path, monkeypatch) -> None:
+    """The connection keeps the rights of the former token, until the nodes exchange the two."""
+    monkeypatch.setattr(tokens, "LOOK_S", 0.0)
+    file, valid, proven = tmp_path / "token", ["old"], []
+    refused = {"error": "not allowed", "error_code": "UNAUTHENTICATED"}
+
+    def authenticate(request):
+        proven.extend({request.token} & {*valid})
+        return {"success": request.token in valid}
+
+    nodes[0].on("authenticate", authenticate)
+    nodes[0].on("get", lambda _: {"found": False, "value": b""} | ({} if proven[-1] in valid else refused))
+    async with KvorumClient([nodes[0].endpoint], token=Token(file=file), connections_max=1) as client:
+        for in_file, valid[0] in (("old", "old"), ("new", "old"), ("new", "new")):
+            file.write_text(in_file)
+            assert await client.get(b"k") is None
+
+
+def test_file_stays_the_same_in_another_directory(tmp_path, monkeypatch) -> None:
+    """Its path is relative."""
+    (tmp_path / "token").write_text("kvorum_1")
+    monkeypatch.chdir(tmp_path)
+    token = Token(file="token")
+    monkeypatch.chdir(tmp_path.parent)
+    assert token.current() == "kvorum_1"

@@ -11,8 +11,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base import times
+from kvorum_client._base.inline import here
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
+from kvorum_client._calls.loop_end import at_loop_end, close_sockets
 from kvorum_client._calls.refusals import Refusals, retold
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
@@ -210,6 +212,7 @@ class Caller:
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
         self._on_wait = on_wait
+        self._forget_loop_end: Callable[[], None] = lambda: None
         self._open()
         self.diagnose: Callable[[], str | None] = lambda: None
         """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
@@ -243,21 +246,14 @@ class Caller:
         if self._forks != _Forks.count:
             return  # aborting a connection here would take it from the parent's event loop as well
         self._closed = True
-        if not self.leave_closed_loop() and (ending := self._abort()):
+        if self._loop is not None and self._loop.is_closed():
+            close_sockets(self.nodes)
+        elif ending := self._abort():
             await asyncio.wait(ending)
-
-    def leave_closed_loop(self) -> bool:
-        """If the client's loop has closed, close the sockets that it has left behind, and give True."""
-        if self._loop is None or not self._loop.is_closed() or self._forks != _Forks.count:
-            return False
-        for pool in self.nodes.pools.values():
-            for connection in pool.all_connections:
-                _close_without_loop(connection._transport)  # noqa: SLF001 - of this package
-        return True
 
     def abandon(self) -> None:
         """Close without waiting for it. Any thread may call this, also the garbage collector's."""
-        if self._forks == _Forks.count and self._loop is not None and not self.leave_closed_loop():
+        if self._forks == _Forks.count and self._loop is not None:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self._loop.call_soon_threadsafe(self._abort)
 
@@ -267,7 +263,9 @@ class Caller:
         self._throttle.end()
         starts = [start for start in self._starts.pending if start.cancel()]
         waiting = () if self._waiting is None else self._waiting.abort()
-        return [*starts, *waiting, *self._fence.abort(), *self.nodes.abort()]
+        ending = [*starts, *waiting, *self._fence.abort(), *self.nodes.abort()]
+        self._forget_loop_end()
+        return ending
 
     def check_process(self) -> None:
         """Refuse to work in a child process: it would write with the numbers and on the sockets of its parent."""
@@ -293,16 +291,27 @@ class Caller:
             if self.on_new_loop is None:
                 text = "this client was used on another event loop before: make a client inside each asyncio.run"
                 raise RuntimeError(text)
-            if not self.leave_closed_loop():
+            if not self._loop.is_closed():
                 text = "this database was used on another event loop, which is still open: connect once for each loop"
                 raise RuntimeError(text)
-            abandoned = self._fence.abandoned
+            close_sockets(self.nodes)
+            abandoned = self._fence.abandoned | dict.fromkeys(self._fence.writers.values())
             self._open()
-            self._fence.abandoned = abandoned | dict.fromkeys(self.sessions.give_up_all() if self.sessions else ())
+            self._fence.abandoned = abandoned
+            if self.sessions is not None:
+                self.sessions.begin_anew()
             self.on_new_loop()
-            if self._closed:
-                self._abort()
         self._loop = steady(loop)
+        if self._closed:
+            self._abort()
+        elif self.on_new_loop is not None and here.host is None:
+            self._forget_loop_end = at_loop_end(self._hang_up)
+
+    async def _hang_up(self) -> None:
+        """End all connections. A later call opens new ones."""
+        nodes, self.nodes = self.nodes, self._new_nodes()
+        if ending := nodes.abort():
+            await asyncio.wait(ending)
 
     # --- calls that any node may answer -----------------------------------------------------------------------------
 
@@ -418,7 +427,7 @@ class Caller:
         try:
             if fence.abandoned:  # only now, for the write that has made room may be one of them
                 await fence.wait(kind, deadline)
-            fence.writers.add(task)
+            fence.writers[task] = lane.client_id, request_id
             try:
                 return await self._call(
                     method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True
@@ -427,7 +436,7 @@ class Caller:
                 fence.note(lane.client_id, request_id, problem)
                 raise
         finally:
-            fence.writers.discard(task)
+            fence.writers.pop(task, None)
             self.sessions.release(lane, request_id)
 
     async def _write_unseen(self, name: str, fields: dict[str, object], deadline: Deadline) -> Any:
@@ -677,16 +686,6 @@ def is_plain_success(reply: Any) -> bool:
     if reply.error_code is not None or reply.error or getattr(reply, "success", True) is False:
         return False
     return not getattr(reply, "has_more", False) or getattr(reply, "next_key", b"") is not None
-
-
-def _close_without_loop(transport: Any) -> None:
-    """No public call does this, and asyncio warns of every transport that still has its socket."""
-    plain = getattr(getattr(transport, "_ssl_protocol", None), "_transport", transport)
-    with contextlib.suppress(RuntimeError):  # the loop is closed
-        transport.abort()
-    if getattr(plain, "_sock", None) is not None:
-        plain._sock.close()  # noqa: SLF001
-        plain._sock = None  # noqa: SLF001
 
 
 def _as_unknown(problem: KvorumError) -> KvorumError:

@@ -74,10 +74,12 @@ class Fence:
         """Its own, because writes that have their turn in the client's throttle wait for the fence."""
         self.abandoned: dict[Identity, None] = {}
         """Writes that may still take effect, oldest first. Any thread may add to them."""
-        self.writers: set[asyncio.Task[Any]] = set()
+        self.writers: dict[asyncio.Task[Any], Identity] = {}
         """The tasks whose writes are on their way."""
         self._under_way: asyncio.Task[KvorumError | None] | None = None
         self._ends_at = 0.0
+        self._spent: set[Identity] = set()
+        """Those that are decided, but stand behind one that is not. A call only looks whether the newest is gone."""
 
     def may_miss_a_cancel(self) -> bool:
         """A task that was cancelled notes its write only in the next turn of the loop."""
@@ -151,19 +153,22 @@ class Fence:
         async def use_up(client_id: bytes, request_id: int) -> None:
             fields: dict[str, object] = {"read_version": 0, "operations": [], "read_conflict_keys": []}
             fields |= {"client_id": client_id, "request_id": request_id}
+            write = partial(self._write, "atomicCommit", fields, deadline)
             try:
-                await self._throttle.send(partial(self._write, "atomicCommit", fields, deadline), deadline)
+                await self._throttle.send(write, Deadline(deadline.remaining))
             except KvorumError as problem:  # after a lost attempt it is an OutcomeUnknownError, with the same code
                 if problem.code not in {"INVALID_ARGUMENT", "OUTCOME_FORGOTTEN"}:  # the write is decided
                     raise
+            self._spent.add((client_id, request_id))
 
         for first in range(0, len(identities), OPEN_MAX):
             some = identities[first : first + OPEN_MAX]
-            outcomes = await asyncio.gather(*(use_up(*each) for each in some), return_exceptions=True)
-            for identity, outcome in zip(some, outcomes, strict=True):
-                if outcome is not None:
-                    raise outcome
-                self.abandoned.pop(identity, None)  # Safety: in order, because a call waits for the newest one alone
+            commits = (use_up(*each) for each in some if each not in self._spent)
+            for problem in filter(None, await asyncio.gather(*commits, return_exceptions=True)):
+                raise problem
+            for identity in some:
+                self.abandoned.pop(identity, None)
+            self._spent.clear()
 
     def abort(self) -> list[asyncio.Future[Any]]:
         """End the request under way; gives what is done when it is gone."""

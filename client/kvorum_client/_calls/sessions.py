@@ -111,10 +111,9 @@ class Sessions:
         while self._waiting and (free := self._free_lane()) is not None:
             self._pass_on(free, free.take())
 
-    def give_up_all(self) -> list[tuple[bytes, int]]:
-        """Go on with new lanes. Gives the identities of the writes that were open."""
-        lanes, self._lanes, self._waiting = self._lanes, [], {}
-        return [(lane.client_id, request_id) for lane in lanes for request_id in lane.open]
+    def begin_anew(self) -> None:
+        """Go on with new lanes: the writes of a closed event loop never end."""
+        self._lanes, self._waiting = [], {}
 
     def _pass_on(self, lane: Lane, request_id: int) -> None:
         """Give an open write that nobody has sent to the first who waits for one."""

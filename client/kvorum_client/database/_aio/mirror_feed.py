@@ -25,6 +25,7 @@ from kvorum_client.errors import (
     TooLargeError,
     TransactionTooOldError,
 )
+from kvorum_idl._clock import steady
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
@@ -101,7 +102,7 @@ class Feed:
 
     async def refresh(self) -> None:
         """Take in every write that was acknowledged before this call. Calls that wait together share the outcome."""
-        clock = asyncio.get_running_loop().time
+        clock = steady(asyncio.get_running_loop()).time
         called_at = clock()
         async with self._refreshing:
             self._must_be_open()

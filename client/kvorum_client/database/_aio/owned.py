@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
-import contextlib
 import os
 import weakref
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -72,13 +70,6 @@ def after_fork() -> None:
     """Give every client of a forked child connections of its own."""
     for client in list(_clients):
         client._after_fork()  # noqa: SLF001 - of this module
-
-
-@atexit.register
-def _leave_closed_loops() -> None:
-    for client in list(_clients):
-        with contextlib.suppress(RuntimeError):  # that of a parent's memory:
-            client._caller.leave_closed_loop()  # noqa: SLF001 - of this module
 
 
 if hasattr(os, "register_at_fork"):

@@ -1,6 +1,7 @@
 """Programs behind their throttles, on virtual time, at a queue that refuses what would wait for a quarter second."""
 
 import asyncio
+import math
 from random import Random
 
 import pytest
@@ -15,7 +16,8 @@ CODE = "OVERLOADED"
 
 
 class Cluster:
-    def __init__(self):
+    def __init__(self, capacity):
+        self.capacity = capacity
         self.chance = Random(1)
         self.time = asyncio.get_running_loop().time
         self.free_at = self.start = self.time()
@@ -27,7 +29,7 @@ class Cluster:
             self.refusals += 1
             await asyncio.sleep(0.25)
             raise OverloadedError(CODE, code=CODE)
-        self.free_at = max(self.free_at, self.time()) + 1 / CAPACITY
+        self.free_at = max(self.free_at, self.time()) + 1 / self.capacity
         await asyncio.sleep(self.free_at - self.time())
 
     async def write(self, throttle, timeout_s=15):
@@ -51,9 +53,9 @@ class Cluster:
         return sum(since <= at < until and seconds < 1 for at, seconds in self.done) / (until - since) / CAPACITY
 
 
-def play(programs):
+def play(programs, capacity=CAPACITY):
     async def run():
-        cluster = Cluster()
+        cluster = Cluster(capacity)
         await asyncio.gather(*programs(cluster))
         return cluster
 
@@ -86,6 +88,72 @@ def test_batch_program_only_slows_down(at_once, each):
 
     assert not cluster.failed
     assert cluster.free_at - cluster.start < 1.2 * at_once * each / CAPACITY
+
+
+START_UPS = {
+    "even": lambda share, chance: share,
+    "ever faster": lambda share, chance: max(0, 1 + math.log(share, 6)),
+    "ever slower": lambda share, chance: share**2,
+    "in steps": lambda share, chance: math.floor(4 * share) / 4,
+    "by chance": lambda share, chance: chance.random(),
+}
+"""When each worker begins, as a share of the start-up's time."""
+
+
+def pool(shape, start_s, round_s, seed):
+    """One write of each worker takes the cluster ``round_s``. With an odd seed, workers pause between writes."""
+    chance, capacity = Random(seed), 8
+    throttle, count = Throttle(chance), capacity * round_s
+
+    async def work(cluster, number):
+        await asyncio.sleep(start_s * START_UPS[shape](number / count, chance))
+        while cluster.time() < cluster.start + start_s + 20:
+            await cluster.write(throttle)
+            await asyncio.sleep(seed % 2 * chance.expovariate(2))
+
+    return play(lambda cluster: [work(cluster, number + 1) for number in range(count)], capacity)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", START_UPS)
+def test_pool_only_slows_down_however_it_starts(shape):
+    """Its round takes under a third of the timeout; or it takes two thirds, and the start-up is short."""
+    for seed, (start_s, round_s) in enumerate([(4, 4), (8, 4), (20, 4), (60, 4), (4, 10), (8, 10)]):
+        assert pool(shape, start_s, round_s, seed).failed == [], (start_s, round_s)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", START_UPS)
+def test_pool_that_is_too_large_fails_only_at_its_timeout(shape):
+    """The cluster stays busy meanwhile."""
+    for seed, start_s in enumerate([8, 30]):
+        cluster = pool(shape, start_s, 20, seed)
+
+        assert min(seconds for _, seconds in cluster.failed) > 13.9
+        assert sum(start_s <= at + seconds < start_s + 20 for at, seconds in cluster.done) > 0.8 * 20 * cluster.capacity
+
+
+@pytest.mark.slow
+def test_pool_that_was_taken_for_a_flood_recovers():
+    """It grows for longer than its timeout, exactly as a flood does."""
+    throttle = Throttle(Random(1))
+
+    async def work(cluster, number):
+        await asyncio.sleep(number / 10)
+        while cluster.time() < cluster.start + 130:
+            await cluster.write(throttle)
+
+    cluster = play(lambda cluster: [work(cluster, number) for number in range(200)], capacity=20)
+
+    assert 0 < max(at for at, _ in cluster.failed) < 90
+
+
+@pytest.mark.slow
+def test_flood_is_shed_for_as_long_as_it_lasts():
+    """Also after the old writes have had their turn again."""
+    cluster = play(lambda cluster: [cluster.offer([(40, 200)])], capacity=20)
+
+    assert sum(seconds < 1 for _, seconds in cluster.done) > 0.8 * 200 * 20
 
 
 @pytest.mark.slow
