@@ -118,7 +118,7 @@ def test_count_of_a_release_without_a_record(operator, tmp_path):
     assert operator.after(REUSE, count=5) == 5
 
     assert operator.after(RESET, chart=earlier) == 5
-    with pytest.raises(CommandError, match="deadline exceeded|timed out"):
+    with pytest.raises(CommandError, match="(?s)Pin config.cluster.version_max.*(deadline exceeded|timed out)"):
         operator.upgrade(REUSE, "--wait", "--timeout=1s", count=5)
     assert "set replicaCount=5 in your values" in operator.upgrade(REUSE)
     assert operator.after(REUSE) == 5

@@ -139,6 +139,9 @@ whether Helm would roll back. So this refuses only if that would cost the quorum
 {{- end -}}
 WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
 {{- end -}}
+{{- $version := dig "metadata" "labels" "app.kubernetes.io/version" "" $live -}}
+{{- if and (regexMatch "^0\\.[1-5]\\.0$" $version) (not (dig "cluster" "version_max" "" ($root.Values.config | default dict))) }} WARNING: once all pods run the new release, an automatic rollback would start an image that cannot open the data. Pin config.cluster.version_max, or upgrade without automatic rollback (docs/operations/upgrade.md#roll-back).
+{{- end -}}
 {{- end -}}
 
 {{/* Tells whether an upgrade replaces pods. */}}
