@@ -54,7 +54,7 @@ class _Standby:
             self._ask()
 
 
-_standbys: Final[Callable[[Host, float], _Standby]] = functools.cache(_Standby)
+_standbys: Final[Callable[..., _Standby]] = functools.cache(_Standby)
 
 
 def standby_for(host: Host, ttl: float) -> _Standby:
