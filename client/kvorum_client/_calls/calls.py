@@ -726,12 +726,15 @@ def _final(
     elif isinstance(problem, ConnectionLostError):
         lost = ReadTimeoutError if kind is not CallKind.WRITE else OutcomeUnknownError
         problem = lost(str(problem), endpoint=problem.endpoint)
-    # What a node answered says more than a later attempt that reached nobody, or had too little time left.
     if answer is not None and problem.code is None:
-        if type(problem) in {UnavailableError, CertificateRefusedError}:
-            problem = answer if fault is not None else retold(answer, f"{answer}; {problem}")
-        elif type(problem) in _MAY_BE_THE_CLUSTER:
-            problem = retold(problem, f"{answer}; {problem}")
+        problem = _with_answer(problem, answer, knows_fault=fault is not None)
     if fault is not None and type(problem) in _MAY_BE_THE_CLUSTER:
         problem = retold(problem, f"{fault}; {problem}")
     return _as_unknown(problem) if unknown else problem
+
+
+def _with_answer(problem: KvorumError, answer: KvorumError, *, knows_fault: bool) -> KvorumError:
+    """What a node answered says more than a later attempt that reached nobody, or had too little time left."""
+    if type(problem) in {UnavailableError, CertificateRefusedError}:
+        return answer if knows_fault else retold(answer, f"{answer}; {problem}")
+    return retold(problem, f"{answer}; {problem}") if type(problem) in _MAY_BE_THE_CLUSTER else problem

@@ -358,8 +358,13 @@ class _Trouble:
         known, cause = len(caller.nodes.pools), caller.nodes.cause(problem) or problem
         if _is_final(problem) or self._useless > known or (not has_begun and self._start.remaining <= 0):
             raise _final(cause) from problem
-        if has_begun and self.failures > known and isinstance(cause, CertificateRefusedError | PermissionDeniedError):
-            Outage(caller, "a watch waits: %s").pause_s(cause)  # only for its warning: somebody may have to act
+        if has_begun and self.failures > known:
+            self._warn(cause)
+
+    def _warn(self, cause: KvorumError) -> None:
+        """Unlike an outage, refused credentials may need somebody to act."""
+        if isinstance(cause, CertificateRefusedError | PermissionDeniedError):
+            Outage(self._caller, "a watch waits: %s").pause_s(cause)  # only for its warning
 
     async def pause(self, endpoint: str) -> None:
         """Return when the next attempt is due, at another node than this."""

@@ -165,14 +165,14 @@ class AsyncChanges:
 
     async def _wait(self, wait_s: float | None, began: float) -> bool:
         """Wait until the backlog has an event; False if the watch is closed and has none."""
+        if self._reading is not None and self._reading.cancelled():  # by the end of its loop
+            self._reading = None
         while not self._backlog.entries and not self._closed:
             await self._receive(None if wait_s is None else began + wait_s - asyncio.get_running_loop().time())
         return bool(self._backlog.entries)
 
     async def _receive(self, wait_s: float | None) -> None:
         """Wait for the next batch, which may be empty. The first waiter that wakes adds it to the backlog."""
-        if self._reading is not None and self._reading.cancelled():  # by the end of its loop
-            self._reading = None
         reading = self._reading
         if reading is None and wait_s is None:
             reading = await self._read_here()
