@@ -68,6 +68,7 @@ def test_hash_sign_in_a_name_is_warned_of():
     [
         ("build #12/data", False),
         ("build #12", False),
+        ("c#sharp", False),
         ("build # 12/data", False),
         ("feature%2Flogin", False),
         ("build # 12", True),
@@ -84,6 +85,12 @@ def test_path_without_escapes_is_warned_of(written, exists, tmp_path):
         directory = parse(f"file:{meant}").directory
     assert f"directory {directory};" in str(warned[0].message)
     assert parse(meant.as_uri()).directory == str(meant) != directory
+
+
+def test_host_in_front_of_a_directory_is_warned_of():
+    """Other programs take it for this machine. Released programs may have data in ./localhost."""
+    with pytest.warns(UserWarning, match="localhost/srv/data; name no host"):
+        parse("file://localhost/srv/data")
 
 
 @pytest.mark.parametrize("written", ["100%/data", "data?", "data?timeout=5", "data # of the shop", "a%20b"])

@@ -154,6 +154,8 @@ class DirectCaller(Caller):
         spare._fence.abandoned = self._fence.abandoned  # noqa: SLF001 - both make the calls of one client
         if self._closed:
             await spare.close()
+        else:
+            spare.nodes.take_from(self.nodes)
         try:
             return await spare.call(name, fields, **options)
         finally:

@@ -363,7 +363,7 @@ class _Trouble:
 
     def _warn(self, cause: KvorumError) -> None:
         """Unlike an outage, refused credentials may need somebody to act."""
-        if isinstance(cause, CertificateRefusedError | PermissionDeniedError):
+        if isinstance(cause, CertificateRefusedError | PermissionDeniedError) and not cause._outdated:  # noqa: SLF001 - ours
             Outage(self._caller, "a watch waits: %s").pause_s(cause)  # only for its warning
 
     async def pause(self, endpoint: str) -> None:

@@ -252,6 +252,8 @@ class Connection(asyncio.Protocol):
     def _prepare(self, size: int, bytes_max: int, now: float) -> int:
         """Send what must stand before a request of this size; gives the size."""
         if self._token is not None:
+            if not self.logins:  # a node takes a second to refuse an old token, and a renewal may not wait so long
+                self._token._doubt()  # noqa: SLF001 - of this package
             token = self._token.current()
             if token != self._shown or (self.stranger and now >= self._show_again_at):
                 self._show(self._token, token)
@@ -325,8 +327,10 @@ class Connection(asyncio.Protocol):
             return text
         if self.stranger:
             return self.stranger  # the node's advice is for a client without a token
-        why = "" if self._shown else missing_in_pod()
-        if self.certificate is not None and not self._shown:
+        if self._shown and self._token is not None:
+            return f"the token from {self._token.source} is not valid any more; {text}"
+        why = missing_in_pod()
+        if self.certificate is not None:
             why = f"the node knows no user by the client certificate in {self.certificate}"
         return f"{why}; {text}" if why else text
 
@@ -346,7 +350,7 @@ class Connection(asyncio.Protocol):
             return True
         if self._token is None:
             return False
-        self._token._refused()  # noqa: SLF001 - of this package
+        self._token._doubt()  # noqa: SLF001 - of this package
         if self.was_known and self.stranger:  # the token came here before it came to the nodes
             self._shown = ""
         self.was_known = False

@@ -61,7 +61,7 @@ class Token:
         self._file = None if file is None else Path(file).absolute()
         self._looked_at = -math.inf
         self._stamp: object = None
-        """That of the file at the latest refusal."""
+        """That of the file at the latest doubt."""
         self._flaw = "it is empty"
         if not _may_be_token(self._text):
             self._text, self._flaw = "", _FLAW
@@ -102,8 +102,8 @@ class Token:
         """A subclass may fetch its token from anywhere."""
         return self._file is not None or type(self) is not Token
 
-    def _refused(self) -> None:
-        """Have the file read again at once, unless it is as it was at the refusal before."""
+    def _doubt(self) -> None:
+        """Have the file read again at once, unless it is as it was at the doubt before."""
         if self._file is not None and (stamp := stamp_of(self._file)) != self._stamp:
             self._stamp, self._looked_at = stamp, -math.inf
 

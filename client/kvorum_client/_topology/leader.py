@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import math
 from enum import StrEnum
 from functools import cache, partial
@@ -237,6 +238,11 @@ class LeaderTracker:
         self.take_spares(self.topology.spares(asyncio.get_running_loop().time(), reached))
         self.reconsider()
         return True
+
+    def take_from(self, other: LeaderTracker) -> None:
+        """Know the members that a tracker on another loop knows: the given addresses may be gone."""
+        self._identity = copy.copy(other._identity)
+        self.take_spares([*other.topology.members.values()])
 
     def take_spares(self, endpoints: Collection[str]) -> None:
         """Take in addresses of members. A call goes to such an address only after a node has answered there."""

@@ -124,7 +124,7 @@ class Connection:
     @property
     def _url(self) -> str | None:
         """Opens the same database again, from any working directory."""
-        return _meaning_of(self._name)
+        return _meaning_of(self._name) if self.source is None or isinstance(self.source, str) else None
 
     @property
     def db(self) -> AsyncDatabase:

@@ -27,9 +27,12 @@ def watch_task() -> Callable[[], bool]:
 def _is_in_signal_handler() -> bool:
     """Whether the program's handler of SIGTERM or SIGINT, or one of this thread's event loop, has made the call."""
     of_loop = getattr(asyncio._get_running_loop(), "_signal_handlers", {}).values()  # noqa: SLF001 - None instead of an error
-    handlers = [*map(signal.getsignal, (signal.SIGTERM, signal.SIGINT)), *(each._callback for each in of_loop)]  # noqa: SLF001 - asyncio has no other way
+    handlers = map(signal.getsignal, (signal.SIGTERM, signal.SIGINT))
     codes = {getattr(getattr(each, "func", each), "__code__", None) for each in handlers}
-    return any(frame.f_code in codes for frame, _ in traceback.walk_stack(inspect.currentframe()))
+    return any(
+        frame.f_code in codes or (frame.f_code is asyncio.Handle._run.__code__ and frame.f_locals["self"] in of_loop)  # noqa: SLF001 - asyncio has no other way
+        for frame, _ in traceback.walk_stack(inspect.currentframe())
+    )
 
 
 class Stop:

@@ -187,6 +187,8 @@ async def main():
     async def handle(tr, job): os.kill(os.getpid(), signal.SIGTERM)
     queue = kvorum.AsyncQueue(kvorum.connect_async("memory:"), "q")
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, queue.stop)
+    (other := kvorum.AsyncQueue(queue.db, "other")).stop()
+    await other.work(handle)
     await queue.put(1)
     await queue.work(handle)
 queue = kvorum.Queue(kvorum.connect("memory:"), "q")

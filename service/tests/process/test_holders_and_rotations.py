@@ -81,3 +81,20 @@ async def test_lease_that_is_lost_to_a_late_token_says_so(shop):
     async with kvorum.connect_async(shop.url) as db:
         with pytest.raises(kvorum.LeaseLostError, match="UNAUTHENTICATED"):
             await hold()
+
+
+async def test_new_connection_shows_the_new_token(shop):
+    """A node takes a second to refuse the old one. The renewal of a short lease does not wait so long."""
+    async with kvorum.connect_async(shop.url) as db, db.lease(ttl=600) as lease:
+        shop.file.write_text(await shop.new_token())
+        await db.client._caller._hang_up()
+        await db.client.renew_lease(lease.id, attempt_s=0.9)
+
+
+async def test_token_that_has_ended_is_named(shop):
+    """The node only knows that the connection has no user."""
+    async with kvorum.connect_async(shop.url) as db:
+        await db.set("k", 1)
+        await shop.new_token()
+        with pytest.raises(kvorum.PermissionDeniedError, match=f"{shop.file} is not valid any more"):
+            await db.set("k", 2)

@@ -292,7 +292,7 @@ class AsyncLock:
             raise ValueError(msg)
         wait_s = self._timeout if timeout is None else timeout_of(timeout)
         if not self._in_use.acquire(blocking=False):
-            msg = "this lock object is in use, and not reentrant: call db.lock() for each thread or task"
+            msg = "this lock object is in use or was entered before, and not reentrant: call db.lock() for each use"
             raise RuntimeError(msg)
         # One of its own: that of an interrupted call may still be leaving the queue.
         turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0, self._kind, self._value)

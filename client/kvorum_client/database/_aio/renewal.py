@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import contextvars
 import functools
 import logging
@@ -96,7 +95,7 @@ class KeptLease:
         self._sent = sent
         """When the latest grant or renewal was sent that the cluster has acknowledged."""
         self._loop = the_loop()
-        self._stopped = False
+        self._stopped = self._is_gone = False
         self._task: asyncio.Task[None] | None = None
         """Renews or revokes it; most leases of locks end before they need one."""
         self._timer: asyncio.TimerHandle | None = None
@@ -123,7 +122,7 @@ class KeptLease:
     @property
     def ended(self) -> bool:
         """Whether the lease is no longer being renewed."""
-        return self._stopped or (self._task is not None and self._task.done())
+        return self._stopped or self._is_gone or (self._task is not None and self._task.done())
 
     @property
     def _end(self) -> float:
@@ -185,8 +184,13 @@ class KeptLease:
 
     async def _renew_on_spare(self) -> None:
         sent, caller = self._loop.time(), cast("DirectCaller", self._client._caller)  # noqa: SLF001 - of this package
-        with contextlib.suppress(KvorumError):  # the next look tries again
+        try:
             await caller._call_on_spare("renewLease", {"lease_id": self.id}, self._times())  # noqa: SLF001 - as above
+        except LeaseNotFoundError:
+            self._is_gone = True
+        except KvorumError:
+            return  # the next look tries again
+        if self._loop.time() < self._end and not self._is_gone:  # else the holder may have seen it lost
             self._sent = max(self._sent, sent)
             # This runs before an alarm that has become due meanwhile.
             self._loop.call_soon_threadsafe(lambda: None if self._stopped else self._set_alarm(self._end))

@@ -11,6 +11,8 @@ import functools
 import math
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client._base.interrupts import pass_on
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
 
 LOOKS: Final = 16
 """How often, at least, the client's loop has to answer within the time of a lease."""
+HUNG_S: Final = 300.0
+"""A loop that is silent for so long counts as hung. A waiter would else get its lock, and keep it for ever."""
 
 
 class _Standby:
@@ -28,7 +32,8 @@ class _Standby:
         self._loop = host.standby.loop
         self.renewals: set[Callable[[], None]] = set()
         """Called on the spare loop, again and again while the client's loop is blocked."""
-        self._will_look = self._has_answered = False
+        self._will_look = False
+        self._unanswered = 0
 
     def add(self, renew: Callable[[], None]) -> None:
         """For any thread."""
@@ -38,17 +43,15 @@ class _Standby:
 
     def _ask(self) -> None:
         if not self._will_look:
-            self._will_look, self._has_answered = True, False
-            self._watched.call_soon_threadsafe(self._answer)
+            self._will_look = True
+            self._unanswered += 1
+            self._watched.call_soon_threadsafe(setattr, self, "_unanswered", 0)
             self._loop.call_later(self._every_s, self._look)
-
-    def _answer(self) -> None:
-        self._has_answered = True
 
     def _look(self) -> None:
         self._will_look = False  # first: whoever has seen True has added its lease by now
         if self.renewals and self._watched.is_running():
-            if not self._has_answered:
+            if 0 < self._unanswered * self._every_s <= HUNG_S:
                 for renew in self.renewals.copy():
                     renew()
             self._ask()
@@ -57,6 +60,10 @@ class _Standby:
 _standbys: Final[Callable[..., _Standby]] = functools.cache(_Standby)
 
 
-def standby_for(host: Host, ttl: float) -> _Standby:
-    """Leases of about the same time share one."""
-    return _standbys(host, 2 ** math.floor(math.log2(ttl)) / LOOKS)
+def standby_for(host: Host, ttl: float) -> _Standby | None:
+    """Leases of about the same time share one. None if no thread starts, as in an exit handler of Python 3.12."""
+    try:
+        return _standbys(host, 2 ** math.floor(math.log2(ttl)) / LOOKS)
+    except RuntimeError as problem:
+        pass_on(problem)
+        return None

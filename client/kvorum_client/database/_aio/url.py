@@ -83,7 +83,7 @@ def parse(url: str | None = None) -> Address:
     if parts.scheme == "file":
         directory = _directory(parts.netloc + parts.path, url)
         if _may_mean_another(url.partition(":")[2], directory):
-            advice = "if a #, ? or % belongs to its path, write %23, %3F or %25, as Path.as_uri() does"
+            advice = "name no host, and write %23, %3F or %25 for a #, ? or % of the path, as Path.as_uri() does"
             warnings.warn(f"the URL names the directory {directory}; {advice}", stacklevel=3)
         return replace(common, directory=directory)
     if parts.scheme == "memory" and not clean(parts.netloc + parts.path):
@@ -159,7 +159,7 @@ def _parts(url: str) -> SplitResult:
     if re.search(r"[^\s,/?&][\t\r\n]+[^\s,/?&#]", text.partition("#")[0]):
         msg = "the URL has a line break or a tab in the middle: does it hold more than the URL?"
         raise ValueError(msg)
-    if re.match(r"[^#]*[^#\s]#", text):
+    if re.match(r"(?!file:)[^#]*[^#\s]#", text):
         warnings.warn("all after the # in the URL is ignored; if it belongs to a name, write %23", stacklevel=4)
     return split(text)
 
@@ -180,7 +180,9 @@ def _directory(text: str, url: str) -> str:
 
 
 def _may_mean_another(written: str, directory: str) -> bool:
-    """Whether a path seems to have been put into the URL without escapes. `_parts` has warned of ``C#``."""
+    """Whether a path seems to have been put into the URL without escapes, or behind a host."""
+    if re.match(r"//localhost/|[^#]*[^#\s]#", written):
+        return True
     if re.match(r"[^#?]*(\s#(\S|.*/)|/[^#?]*%2[Ff])", written):  # no usual comment; a slash within a name
         return True
     literal = re.match(r"[^#?%]*(\s#|[?%])[^/]*", written)

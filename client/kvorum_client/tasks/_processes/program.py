@@ -104,7 +104,8 @@ class Program:
 
     def traits(self, app: Tasks) -> dict[str, object]:
         """What must be equal in the parent and in a child. A guess may miss what a script sets up before it works."""
-        always = {"tasks": sorted(app.tasks), "database": getattr(app.connection._url, "address", None)}  # noqa: SLF001 - of this package
+        address = getattr(app.connection._url, "address", None)  # noqa: SLF001 - of this package
+        always = {"tasks": sorted(app.tasks), "database": address and address.directory}  # other parts may vary
         if not self.is_guessed:
             return always
         functions = {name: task.function for name, task in app.tasks.items() if inspect.isfunction(task.function)}
