@@ -79,7 +79,7 @@ async def test_lease_that_is_lost_to_a_late_token_says_so(shop):
             await asyncio.Event().wait()
 
     async with kvorum.connect_async(shop.url) as db:
-        with pytest.raises(kvorum.LeaseLostError, match="UNAUTHENTICATED"):
+        with pytest.raises(kvorum.LeaseLostError, match="within 4 s; .*UNAUTHENTICATED"):
             await hold()
 
 

@@ -338,7 +338,8 @@ class Renewal(KeptLease):
             return  # a forked child leaves the block; the lease is its parent's
         self.stop()
         if self._ran_out:
-            msg = f"the lease was not renewed within {self._ttl:g} s: the cluster could not be reached, or has ended it"
+            why = "" if self._refusal else ": the cluster could not be reached, or has ended it"
+            msg = f"the lease was not renewed within {self._ttl:g} s{why}"
             raise _lost(msg + self._stall + self._refusal) from problem
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
