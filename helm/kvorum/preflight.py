@@ -198,12 +198,11 @@ class Record:
 
     @classmethod
     def find(cls, wanted: Any) -> Record | None:
-        """None if this job may not read it, or if Helm keeps it elsewhere."""
-        for name in wanted["records"]:
+        """The newest record; older ones can be pending too. None if this job may not read it, or it is elsewhere."""
+        for name in reversed(wanted["records"]):
             path = f"/api/v1/namespaces/{wanted['namespace']}/secrets/{name}"
-            secret = get(path)
-            if secret and secret["metadata"]["labels"]["status"] == "pending-rollback":
-                return cls(path, secret)
+            if secret := get(path):
+                return cls(path, secret) if secret["metadata"]["labels"]["status"] == "pending-rollback" else None
         return None
 
     def undoes_failure(self) -> bool:
@@ -212,10 +211,11 @@ class Record:
         return bool(target) and target["metadata"]["labels"]["status"] == "deployed"
 
     def statefulset(self, name: str) -> Any:
-        """That of the target, with the changes of any post-renderer."""
+        """That of the target, with the changes of any post-renderer. A parent chart's objects can be large or odd."""
         import yaml  # noqa: PLC0415 - comes with the Kubernetes client; no check needs it
 
-        objects = filter(None, yaml.safe_load_all(self._release["manifest"]))
+        texts = re.split(r"(?m)^---$", self._release["manifest"])
+        objects = (yaml.safe_load(text) for text in texts if re.search(r"(?m)^kind: \W?StatefulSet", text))
         return next(each for each in objects if (each["kind"], each["metadata"]["name"]) == ("StatefulSet", name))
 
     def delete(self) -> None:
@@ -269,22 +269,29 @@ def restore(wanted: Any, target: Any) -> bool:
     return False
 
 
+def obstacle(wanted: Any, live: Any) -> str | None:
+    """Why no number of pods can return to the target."""
+    if live and (refusal := tls_refusal(wanted, live) or storage_refusal(wanted, live)):
+        return f"{refusal}\n\n{wanted['messages']['instead']}"
+    return version_refusal(wanted)
+
+
 def check_rollback(wanted: Any) -> str | None:
     """Why Helm must not apply the stored manifest. After a failed upgrade, the pods return to it all the same."""
-    messages = wanted["messages"]
+    messages, live = wanted["messages"], None
     if wanted["useApi"]:
         live = get(statefulset_path(wanted))
         running = live["spec"]["replicas"] if live else orphans(wanted) or wanted["replicas"]
     else:
         running = int(SCALE.read_text()) if SCALE.exists() else wanted["replicas"]
-    too_old = version_refusal(wanted)
-    if not too_old and running == wanted["replicas"]:
+    impossible = obstacle(wanted, live)
+    if not impossible and running == wanted["replicas"]:
         return None
-    refusal = too_old or messages["number"]
+    refusal = impossible or messages["number"]
     if not (record := Record.find(wanted)):
         return f"{refusal}\n\n{messages['pending']}".replace("RUNNING", str(running))
     record.delete()
-    if not too_old and record.undoes_failure() and restore(wanted, record.statefulset(wanted["name"])):
+    if not impossible and record.undoes_failure() and restore(wanted, record.statefulset(wanted["name"])):
         refusal = messages["restored"]
     return refusal.replace("RUNNING", str(running)).replace("REVISION", record.target)
 

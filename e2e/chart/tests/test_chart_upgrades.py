@@ -346,9 +346,10 @@ def test_hooks_keep_the_pods_of_a_deleted_statefulset(states, value, count):
 # --- rollbacks -------------------------------------------------------------------------------------------------------
 
 
-def rolling_back(running: Running, target: str, manager: str = "helm") -> Running:
+def rolling_back(running: Running, target: str, manager: str = "helm", others: str = "") -> Running:
     """Revision 3 is the rollback to revision 1, which has the default values and the status ``target``."""
-    release = {"info": {"description": "Rollback to 1"}, "manifest": yaml.safe_dump_all(of("StatefulSet", render()))}
+    manifest = f"---\n{others}\n---\n{yaml.safe_dump_all(of('StatefulSet', render()))}"
+    release = {"info": {"description": "Rollback to 1"}, "manifest": manifest}
     packed = base64.b64encode(base64.b64encode(gzip.compress(json.dumps(release).encode()))).decode()
     for revision, status in ((1, target), (3, "pending-rollback")):
         metadata = {"labels": {"status": status}, "managedFields": [{"manager": manager}]}
@@ -392,6 +393,39 @@ def test_hook_restores_the_pod_template_without_the_number(operation, replicas):
     assert body["spec"].get("replicas") == replicas
     assert ("noon" in str(body)) is (operation == "Update")
     assert deleted == "sh.helm.release.v1.kvorum.v3"
+
+
+@pytest.mark.parametrize(
+    ("step", "size", "said"), [("none", "8Gi", "one step at a time"), ("require", "16Gi", "cannot shrink to 8Gi")]
+)
+def test_hook_stops_a_rollback_that_would_end_halfway(step, size, said):
+    """The number of pods is the same. But the pods would not understand each other, or the volumes have grown."""
+    running = rolling_back(Running(step=step), "superseded")
+    running.statefulset["spec"]["volumeClaimTemplates"][0]["spec"]["resources"]["requests"]["storage"] = size
+
+    assert said in running.refusal_of_hook(job="rollback")
+    assert [method for method, _, _ in running.writes] == ["DELETE"]
+
+
+@pytest.mark.parametrize(("status", "deleted"), [("pending-rollback", ["v3"]), ("deployed", [])])
+def test_hook_takes_no_abandoned_rollback_for_its_own(status, deleted):
+    """Revision 2 stays pending for good if its job never started, and a second rollback followed."""
+    running = rolling_back(scaled("RRRRR", "3"), "superseded")
+    record = "sh.helm.release.v1.kvorum."
+    running.objects[f"{record}v2"] = running.objects[f"{record}v3"]
+    running.objects[f"{record}v3"] = running.objects[f"{record}v3"] | {"metadata": {"labels": {"status": status}}}
+
+    running.refusal_of_hook(job="rollback")
+
+    assert [name.removeprefix(record) for _, name, _ in running.writes] == deleted
+
+
+def test_hook_restores_the_pods_whatever_a_parent_chart_has():
+    """Helm reads a bare =, as in the definitions of Prometheus's operator. PyYAML does not."""
+    others = "kind: CustomResourceDefinition\nmetadata: {name: other}\nenum:\n- =\n"
+    running = rolling_back(scaled("RRRRR", "3"), "deployed", others=others)
+
+    assert "their number stays 5" in running.refusal_of_hook(job="rollback")
 
 
 def test_hook_restores_the_pods_once_one_can_be_spared():
@@ -454,14 +488,36 @@ def test_chart_takes_the_versions_of_flux(tmp_path):
 
 
 def test_chart_works_below_a_parent(tmp_path):
-    """With a condition and global values."""
+    """With a condition and global values. A command that set replicaCount would scale the parent's own pods."""
     shutil.copytree(CHART, tmp_path / "charts" / "kvorum")
     dependency = {"name": "kvorum", "version": "*", "condition": "kvorum.enabled"}
     parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
 
-    assert render("kvorum.enabled=true", "global.a=b", chart=tmp_path) == render()
+    below = render("kvorum.enabled=true", "global.a=b", "kvorum.replicaCount=null", chart=tmp_path)
+
+    assert str(below) == str(render()).replace("--set ", "--set kvorum.")
     assert render("kvorum.enabled=false", chart=tmp_path) == []
+
+
+def test_chart_with_all_monitoring_fits_kubectl_apply():
+    """Argo CD and kubectl apply keep a copy of each object in an annotation, for which Kubernetes allows 256 KiB."""
+    for each in render("metrics.dashboard.enabled=true", "metrics.prometheusRule.enabled=true"):
+        assert len(re.sub("[<>&]", "escape", json.dumps(each))) < 250 * 1024, each["metadata"]["name"]
+
+
+def test_chart_grants_only_what_the_admin_of_a_namespace_has():
+    """Kubernetes lets nobody grant more. Its role admin may write no Events in the group events.k8s.io."""
+    groups = {group for role in of("Role", render(JOBS)) for rule in role["rules"] for group in rule["apiGroups"]}
+
+    assert groups == {"", "apps"}
+
+
+def test_chart_labels_all_that_checks_a_rollback():
+    """other-tools.md tells kubectl apply to leave it out by that label."""
+    hooks = [each for each in render() if each["metadata"].get("annotations", {}).get("helm.sh/hook") == "pre-rollback"]
+
+    assert [each["metadata"]["labels"]["app.kubernetes.io/component"] for each in hooks] == ["rollback"] * 4
 
 
 def test_chart_names_of_jobs_fit_and_stay_apart():

@@ -13,6 +13,11 @@
 {{- define "kvorum.scale" -}}{{ include "kvorum.fullname" . }}-scale{{- end -}}
 {{- define "kvorum.leader" -}}{{ include "kvorum.fullname" . }}-leader{{- end -}}
 
+{{/* How a message begins to set a value. Below a parent chart, a bare name would set the parent's value. */}}
+{{- define "kvorum.set" -}}
+--set {{ range regexFindAll "/charts/[^/]+" .Template.BasePath -1 }}{{ base . }}.{{ end }}
+{{- end -}}
+
 {{- define "kvorum.serviceAccount" -}}
 {{- .Values.serviceAccount.name | default (ternary (include "kvorum.fullname" .) "default" .Values.serviceAccount.create) -}}
 {{- end -}}

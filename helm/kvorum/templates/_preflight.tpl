@@ -6,8 +6,9 @@ Both replace the words in capitals in these messages.
 {{- $kubectl := printf "kubectl -n %s" .Release.Namespace -}}
 {{- $selector := include "kvorum.selectorLabels" . | replace ": " "=" | replace "\n" "," -}}
 {{- $helm := printf "helm -n %s" .Release.Namespace -}}
+{{- $set := include "kvorum.set" . -}}
 {{- $keep := ternary "RUNNING" "null" (eq .Values.scaling.mode "values") -}}
-{{- $return := printf "%s get values %s --revision REVISION -o yaml > revision-REVISION.yaml && %s upgrade %s CHART --reset-values -f revision-REVISION.yaml --set replicaCount=%s" $helm .Release.Name $helm .Release.Name $keep -}}
+{{- $return := printf "%s get values %s --revision REVISION -o yaml > revision-REVISION.yaml && %s upgrade %s CHART --reset-values -f revision-REVISION.yaml %sreplicaCount=%s" $helm .Release.Name $helm .Release.Name $set $keep -}}
 tls: >-
   tls.peers: the pods that run have "RUNNING", and cannot talk to others with "{{ include "kvorum.tlsStep" . }}".
   Take one step at a time, each with its own upgrade: tls.mode=none, then tls.peers=accept, use, require.
@@ -17,13 +18,13 @@ grow: |-
     {{ $kubectl }} get pvc -l {{ $selector }} -o name | xargs {{ $kubectl }} patch -p '{"spec":{"resources":{"requests":{"storage":"{{ .Values.storage.size }}"}}}}'
     {{ $kubectl }} delete statefulset {{ include "kvorum.fullname" . }} --cascade=orphan
 
-  Then repeat this upgrade with --set replicaCount=REPLICAS, and no other change. For other classes: docs/operations/scale.md#grow-the-volumes
+  Then repeat this upgrade with {{ $set }}replicaCount=REPLICAS, and no other change. For other classes: docs/operations/scale.md#grow-the-volumes
 shrink: >-
   storage.size: the volumes have RUNNING, and cannot shrink to {{ .Values.storage.size }}. Nothing was changed. Set storage.size=RUNNING.
 quorum: >-
   Not Ready: DOWN. This upgrade would stop a further pod, and the cluster would have no quorum until that one is back.
   Nothing was changed. Repair first: {{ $kubectl }} describe pod DOWN.
-  Or accept the outage, for this upgrade only: --set upgrade.force=GENERATION
+  Or accept the outage, for this upgrade only: {{ $set }}upgrade.force=GENERATION
 version: >-
   The image {{ include "kvorum.image" . }} cannot open the data: the cluster version is RUNNING, and the image knows up to NEWEST.
   Nothing was changed. Keep the image that runs, or restore a backup of the earlier release (docs/operations/upgrade.md#roll-back).
@@ -38,6 +39,8 @@ restored: |-
   The pods return to the image and the settings of revision REVISION, and their number stays RUNNING. Helm's own rollback was stopped, because it would change that number to {{ include "kvorum.replicas" . }}. Other objects, such as Services and jobs, stay as the failed upgrade left them. Correct the upgrade and repeat it. Or, to take those objects back too, run this with the chart of that revision:
 
     {{ $return }}
+instead: >-
+  A rollback cannot do that. Go back with helm upgrade (docs/operations/upgrade.md#helms-rollbacks).
 pending: |-
   Helm leaves this rollback pending, and takes no upgrade until you delete its record. Flux needs no such step.
 
@@ -135,7 +138,7 @@ whether Helm would roll back. So this refuses only if that would cost the quorum
 {{- $generation := toString $live.metadata.generation -}}
 {{- $outage := and (lt $stored $plan.running) (gt (mul 2 $ready) $plan.running) (ge (len $down) (max 1 (div (sub $stored 1) 2))) -}}
 {{- if and $outage (not (has (toString $root.Values.upgrade.force) (list "true" $generation))) -}}
-{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. Repair first. Or keep the %d pods: upgrade without automatic rollback, and with --set upgrade.force=%s" (join " " $down) $risk $plan.replicas $generation) -}}
+{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. Repair first. Or keep the %d pods: upgrade without automatic rollback, and with %supgrade.force=%s" (join " " $down) $risk $plan.replicas (include "kvorum.set" $root) $generation) -}}
 {{- end -}}
 WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
 {{- end -}}

@@ -130,9 +130,9 @@ only after Helm has changed the other objects. Flux, whose manager is helm-contr
 {{- $to := $scaling.plan.replicas -}}
 {{- if and (eq $scaling.mode "live") (ne $from $to) -}}
   {{- $refused := printf "replicaCount: Helm can't scale from %d to %d pods" $from $to -}}
-  {{- $keep := printf "Nothing was changed. To keep the %d pods, repeat the upgrade with --set replicaCount=%d" $from $from -}}
+  {{- $keep := printf "Nothing was changed. To keep the %d pods, repeat the upgrade with %sreplicaCount=%d" $from (include "kvorum.set" $root) $from -}}
   {{- if and (lt 0 $to) (lt $to $from) (not (and $scaling.useApi $scaling.autoLeave)) -}}
-    {{- fail (printf "%s, because with scaling.useApi=false or scaling.autoLeave=false the stopped pods would stay members. %s. If you want %d pods, remove those members first, and then repeat this upgrade with --set scaling.mode=values (docs/operations/restricted.md#without-the-kubernetes-api)." $refused $keep $to) -}}
+    {{- fail (printf "%s, because with scaling.useApi=false or scaling.autoLeave=false the stopped pods would stay members. %s. If you want %d pods, remove those members first, and then repeat this upgrade with %sscaling.mode=values (docs/operations/restricted.md#without-the-kubernetes-api)." $refused $keep $to (include "kvorum.set" $root)) -}}
   {{- end -}}
   {{- $owner := include "kvorum.scaling.otherOwner" $live -}}
   {{- range $live.metadata.managedFields -}}

@@ -36,7 +36,7 @@ rules:
     verbs: [get, update]
   {{- end }}
   # To write Events for kubectl describe.
-  - apiGroups: ["", events.k8s.io]
+  - apiGroups: [""]
     resources: [events]
     verbs: [create]
 ---
