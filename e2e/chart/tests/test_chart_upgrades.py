@@ -496,7 +496,9 @@ def test_chart_works_below_a_parent(tmp_path):
 
     below = render("kvorum.enabled=true", "global.a=b", "kvorum.replicaCount=null", chart=tmp_path)
 
-    assert str(below) == str(render()).replace("--set ", "--set kvorum.")
+    alone, versions = re.subn(r"CHART --version [0-9]\S+", "CHART", str(render()))
+    assert versions
+    assert str(below) == alone.replace("--set ", "--set kvorum.")
     assert render("kvorum.enabled=false", chart=tmp_path) == []
 
 

@@ -8,7 +8,9 @@ Both replace the words in capitals in these messages.
 {{- $helm := printf "helm -n %s" .Release.Namespace -}}
 {{- $set := include "kvorum.set" . -}}
 {{- $keep := ternary "RUNNING" "null" (eq .Values.scaling.mode "values") -}}
-{{- $return := printf "%s get values %s --revision REVISION -o yaml > revision-REVISION.yaml && %s upgrade %s CHART --reset-values -f revision-REVISION.yaml %sreplicaCount=%s" $helm .Release.Name $helm .Release.Name $set $keep -}}
+{{- /* Without a version, a registry gives its newest chart. A parent's version is not known here. */ -}}
+{{- $chart := ternary (print "CHART --version " .Chart.Version) "CHART" (eq $set "--set ") -}}
+{{- $return := printf "%s get values %s --revision REVISION -o yaml > revision-REVISION.yaml && %s upgrade %s %s --reset-values -f revision-REVISION.yaml %sreplicaCount=%s" $helm .Release.Name $helm .Release.Name $chart $set $keep -}}
 tls: >-
   tls.peers: the pods that run have "RUNNING", and cannot talk to others with "{{ include "kvorum.tlsStep" . }}".
   Take one step at a time, each with its own upgrade: tls.mode=none, then tls.peers=accept, use, require.
@@ -36,7 +38,7 @@ number: |-
 
     {{ $return }}
 restored: |-
-  The pods return to the image and the settings of revision REVISION, and their number stays RUNNING. Helm's own rollback was stopped, because it would change that number to {{ include "kvorum.replicas" . }}. Other objects, such as Services and jobs, stay as the failed upgrade left them. Correct the upgrade and repeat it. Or, to take those objects back too, run this with the chart of that revision:
+  The pods return to the image and the settings of revision REVISION, and their number stays RUNNING. Helm's own rollback was stopped, because it would change that number to {{ include "kvorum.replicas" . }}. Other objects, such as Services and jobs, stay as the failed upgrade left them. Correct the upgrade and repeat it, with a longer --timeout if it only ran out of time. Or, to take those objects back too, run this with the chart of that revision:
 
     {{ $return }}
 instead: >-
