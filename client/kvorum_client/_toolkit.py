@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base import log_thread
 from kvorum_client._base.interrupts import pass_on
@@ -11,6 +11,9 @@ from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio.url import Resolved
+
+if TYPE_CHECKING:
+    from kvorum_client._api.client import KvorumClient
 
 __all__ = [
     "PAUSE_S",
@@ -20,6 +23,7 @@ __all__ = [
     "around_write",
     "keep_former_paths",
     "log_thread",
+    "note_served",
     "outlasted",
     "pass_on",
     "transaction_beside",
@@ -27,6 +31,11 @@ __all__ = [
 
 around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
 """A task with a soft timeout sets it."""
+
+
+def note_served(client: KvorumClient) -> None:
+    """Say that another process has just used this client's credentials. So a refusal of them may pass."""
+    client._caller.refusals.was_served = True  # noqa: SLF001 - of this package
 
 
 def transaction_beside(tr: Transaction) -> Transaction:

@@ -59,6 +59,7 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
     """Beside the names of their own package; tasks build on both others."""
     public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit, _toolkit)}
     public["kvorum_client.tuples"] = ["pack", "unpack"]
+    public |= {"kvorum_idl": ["_clock"], "kvorum_idl._clock": ["monotonic", "steady", "wall"]}  # the one clock
     imported = set()
     for path, node in nodes_of(users=True):
         if isinstance(node, ast.Import | ast.ImportFrom):
@@ -87,4 +88,4 @@ def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
         or (isinstance(node, ast.Constant) and node.value in private)
     }
     assert {"_caller", "_writes", "_lease"} <= private
-    assert {each for each in used if not each.endswith(("._replace", "._fields"))} == of_recipes  # of named tuples
+    assert {each for each in used if not re.search(r"^asyncio\.|\._(replace|fields)$", each)} == of_recipes

@@ -197,12 +197,13 @@ async def test_locks_whose_names_begin_alike_are_independent(part: Any) -> None:
 
 
 def test_lock_is_lost_as_soon_as_its_time_is_over() -> None:
-    """After a pause of the process, the program may look before the client's thread has run again."""
+    """After a pause of the process, the program may look before the client's threads have run again."""
     stalled = threading.Event()
     with kvorum.connect("memory:") as db:
         lock = db.lock("job", ttl=3).__enter__()
         before = lock.lost
-        db._thread.loop.call_soon_threadsafe(stalled.wait)
+        for thread in (db._thread, db._thread.standby):
+            thread.loop.call_soon_threadsafe(stalled.wait)
         time.sleep(3.2)
         after = lock.lost
         stalled.set()

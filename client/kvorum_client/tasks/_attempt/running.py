@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client._toolkit import PAUSE_S as OUTAGE_PAUSE_S  # noqa: F401 - 0.5.0 had it here
-from kvorum_client._toolkit import Outage
+from kvorum_client._toolkit import Outage, note_served
 from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import JobLostError
@@ -169,7 +169,7 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
-        self._db.client._caller.refusals.was_served = True  # noqa: SLF001 - the claim was, so a refusal may pass
+        note_served(self._db.client)  # for the claim
         tries, calls = itertools.count(self._claim.is_repeated), itertools.count()
 
         async def body(tr: AsyncTransaction) -> Outcome:
