@@ -24,6 +24,9 @@ WARM_UP_S: Final = 0.5
 GENERATOR_CORES: Final = 0.5
 """What the nodes must leave to the generator, and what the generator may use."""
 
+SETTINGS: Final = "[cluster]\nstep_aside = false\n"
+"""A busy node with a fifth of a core counts as sick, and would hand its leadership over."""
+
 USED_MIN: Final = 0.9
 """A node that uses this much of its share is the limit."""
 
@@ -65,7 +68,7 @@ def start(harness: Harness, parent: Path, nodes: int) -> Kvorum:
         harness.enter(limited_group(parent, f"{nodes}-{number}", options.share, options.period_us))
         for number in range(nodes)
     ]
-    cluster = harness.enter(Kvorum(harness.folder / str(nodes), nodes=nodes))
+    cluster = harness.enter(Kvorum(harness.folder / str(nodes), SETTINGS, nodes=nodes))
     cluster.wait(lambda: all(map(cluster.serves, cluster.endpoints)), "readiness of all nodes")
     fill = ("--work", "put", "--preload", "--connections", "64", *DATA)
     harness.generator.run(cluster, [cluster.leader], *fill, seconds=1)
