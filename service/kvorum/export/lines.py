@@ -8,6 +8,7 @@ import contextlib
 import io
 import json
 import math
+import re
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
@@ -28,6 +29,7 @@ TTL_S_MAX: Final = 3660 * 86_400
 
 _JSON: Final = JsonCodec()
 _dump: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_LONG_NUMBER: Final = re.compile(rb"\d{16}")
 _KEYS: Final = frozenset({"key", "key_base64"})
 _VALUES: Final = frozenset({"value", "text", "base64", "deleted"})
 _FIELDS: Final = _KEYS | _VALUES | {"ttl"}
@@ -81,12 +83,21 @@ def _shown_key(key: bytes) -> bytes:
 def _shown_value(value: bytes) -> bytes:
     with contextlib.suppress(ValueError, TypeError, RecursionError):
         decoded = _JSON.decode(value)
-        if _JSON.encode(decoded) == value and (type(decoded) is not int or abs(decoded) < 2**53):
-            return b'"value":' + (b"%d" % decoded if type(decoded) is int else value)
+        shown = b"%d" % decoded if type(decoded) is int else value
+        if _JSON.encode(decoded) == value and _fits_doubles(shown):
+            return b'"value":' + shown
     with contextlib.suppress(UnicodeError):
         if (text := value.decode()).replace("\n", "").isprintable():
             return b'"text":' + _dump(text).encode()
     return b'"base64":"%s"' % base64.b64encode(value)
+
+
+def _fits_doubles(text: bytes) -> bool:
+    """Whether a tool that reads all numbers as doubles, such as jq, keeps every integer of this JSON."""
+    integers: list[str] = []
+    if _LONG_NUMBER.search(text):
+        json.loads(text, parse_int=integers.append)
+    return all(abs(int(each)) < 2**53 for each in integers)
 
 
 # --- reading ----------------------------------------------------------------------------------------------------------

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 import os
 import queue
+import shutil
 import sys
 import threading
 from logging.handlers import QueueHandler, QueueListener, RotatingFileHandler
@@ -31,6 +32,8 @@ LINES_MAX: Final = 10_000
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
 """A log file of this size is renamed to ``kvorum.1.log``; one such file is kept."""
+VOLUME_PARTS: Final = 128
+"""On a small volume, a log file has at most one part in this many: the data may be on the same volume."""
 
 CLOSE_S: Final = 1.0
 _LEVELS: Final = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
@@ -131,7 +134,8 @@ def stop_logging() -> None:
 class _File(RotatingFileHandler):
     def __init__(self, path: Path, on_open: Callable[[Path], None]) -> None:
         self._on_open: Callable[[], None] = lambda: on_open(path)
-        super().__init__(path, maxBytes=FILE_BYTES_MAX, backupCount=1, encoding="utf-8", errors="backslashreplace")
+        size = min(FILE_BYTES_MAX, shutil.disk_usage(path.parent).total // VOLUME_PARTS or FILE_BYTES_MAX)
+        super().__init__(path, maxBytes=size, backupCount=1, encoding="utf-8", errors="backslashreplace")
 
     def _open(self) -> TextIOWrapper:
         file = super()._open()

@@ -97,6 +97,9 @@ _COUNTERS: Final = re.compile(rf"rocksdb\.({'|'.join(_COUNTED)}) COUNT : (\d+)")
 MANIFEST_ALLOCATED_BYTES: Final = 64 * 1024
 """RocksDB's default of 4 MiB would be much of a small volume's headroom."""
 
+MANIFEST_BYTES_MAX: Final = 32 * MEBIBYTE
+"""RocksDB appends each flush and compaction to its MANIFEST. At this size it begins a new one with the live files."""
+
 INFO_LOG_FILES_MAX: Final = 2
 INFO_LOG_BYTES_MAX: Final = 4 * MEBIBYTE
 

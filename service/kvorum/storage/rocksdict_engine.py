@@ -35,6 +35,7 @@ from kvorum.storage.rocksdb import (
     INFO_LOG_FILES_MAX,
     LIVE_BYTES,
     MANIFEST_ALLOCATED_BYTES,
+    MANIFEST_BYTES_MAX,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
     REPLACED_ROWS_SKIPPED_MAX,
@@ -72,6 +73,7 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX)
     options.set_max_log_file_size(tuning.scaled(INFO_LOG_BYTES_MAX))
     options.set_manifest_preallocation_size(MANIFEST_ALLOCATED_BYTES)
+    options.set_max_manifest_file_size(tuning.scaled(MANIFEST_BYTES_MAX))
     options.set_max_background_jobs(tuning.background_jobs)
     options.set_write_buffer_size(tuning.memtable_bytes)
     options.set_min_write_buffer_number_to_merge(tuning.memtables)

@@ -64,6 +64,21 @@ def test_line_gives_the_same_bytes_back(key, value, ttl_s):
     assert read(line_of(key, value, ttl_s)) == [(key, value, ttl_s)]
 
 
+@pytest.mark.parametrize("value", [2**53 + 1, [[-(2**53) - 1]], {"user": {"id": 1234567890123456789}}, [2**70 + 1]])
+def test_large_integer_survives_a_tool_that_reads_doubles(value):
+    """At any depth. Earlier releases wrote such integers as they are, and those lines still import."""
+    row = (pack(("a",)), JsonCodec().encode(value), math.inf)
+    filtered = json.dumps(json.loads(line_of(*row), parse_int=lambda text: int(float(text))))
+
+    assert read(filtered.encode()) == read(json.dumps({"key": "a", "value": value}).encode()) == [row]
+
+
+def test_long_digits_that_doubles_keep_stay_readable():
+    """In a string, in a fraction, and just below the limit."""
+    value = ["12345678901234567890", 0.1234567890123456, 2**53 - 1]
+    assert json.loads(line_of(pack(("a",)), JsonCodec().encode(value), math.inf))["value"] == value
+
+
 CLEAN = '{"key": "é", "value": 1}\n{"key": ["a", 2], "text": "b", "ttl": 5}\n'
 
 

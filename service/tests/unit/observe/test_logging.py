@@ -8,6 +8,7 @@ import logging
 import os
 import sys
 import threading
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
@@ -168,9 +169,13 @@ def test_logging_survives_a_stream_that_fails(monkeypatch: pytest.MonkeyPatch) -
             pipe.close()
 
 
-def test_logging_sets_a_full_file_aside(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("on_small_volume", [False, True])
+def test_logging_sets_a_full_file_aside(on_small_volume, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A log never takes more than twice its bound; a restart appends."""
-    monkeypatch.setattr("kvorum.observe.logging.FILE_BYTES_MAX", 300)
+    if on_small_volume:
+        monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(total=128 * 300))
+    else:
+        monkeypatch.setattr("kvorum.observe.logging.FILE_BYTES_MAX", 300)
     for number in range(20):
         configure_logging("info", tmp_path)
         structlog.get_logger().info(f"line {number:03}")

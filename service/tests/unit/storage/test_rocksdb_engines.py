@@ -414,3 +414,19 @@ def test_store_with_more_files_than_the_process_may_open_is_written_and_read(tmp
 
     assert done.stdout == "60\n", done.stderr
     assert len([*tmp_path.glob("*.sst")]) == 60
+
+
+@pytest.mark.slow
+def test_manifest_of_a_steady_store_is_replaced(name, tmp_path):
+    """Each flush appends the first and the last key of its file. Sixty flushes of these keys would be 2 MiB or more."""
+    engine = open_engine(name, tmp_path, EngineTuning(scale=1 / 256))
+    try:
+        for number in range(60):
+            batch = engine.batch()
+            batch.put(b"k" * 20_000, b"%d" % number)
+            engine.write(batch)
+            engine.flush()
+    finally:
+        engine.close()
+
+    assert 0 < sum(file.stat().st_size for file in tmp_path.glob("MANIFEST-*")) < 1.5 * MEBIBYTE
