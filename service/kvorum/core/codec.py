@@ -127,7 +127,9 @@ _pack_plain_head = struct.Struct(">BBI").pack
 _new = tuple.__new__
 """Makes a named tuple in half the time of its constructor."""
 _pack_identity = IDENTITY.pack
-_IDENTIFIED_SET: Final = bytes((MutationKind.SET | IDENTIFIED,))
+_IDENTIFIED_SET: Final = MutationKind.SET | IDENTIFIED
+_pack_identified_head = struct.Struct(">B16sqxI").pack
+"""Of a set in the default family: its opcode, its identity, no name, the length of its key."""
 
 _SET_DEFAULT: Final = bytes((MutationKind.SET, 0))
 _DELETE_DEFAULT: Final = bytes((MutationKind.DELETE, 0))
@@ -214,9 +216,7 @@ def identified(body: bytes, client_id: bytes, request_id: int) -> bytes:
 def identify_set(family: bytes, key: bytes, value: bytes, client_id: bytes, request_id: int) -> bytes:
     """`encode_set` and `identified` in one step, without copying the value twice."""
     if not family:
-        return b"".join(
-            (_IDENTIFIED_SET, _pack_identity(client_id, request_id), b"\0", _pack_u32(len(key)), key, value)
-        )
+        return _pack_identified_head(_IDENTIFIED_SET, client_id, request_id, len(key)) + key + value
     return identified(encode_set(family, key, value), client_id, request_id)
 
 

@@ -158,8 +158,8 @@ BUGS: Final = (
         "A plain set with an identity is not looked for among the outcomes of its session.",
         (
             edit(
-                "statemachine.commits.group:ApplyGroup.stage_identified",
-                ("if request_id <= outcomes.highest and request_id in outcomes:", "if False:"),
+                "statemachine.sessions.sessions:Sessions.note_set",
+                ("request_id <= outcomes.highest and request_id in outcomes", "False"),
             ),
         ),
         tests=("unit/statemachine/test_sessions.py",),

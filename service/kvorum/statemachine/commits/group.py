@@ -122,20 +122,21 @@ _DELETE: Final = MutationKind.DELETE
 _PLAIN_SET: Final = MutationKind.SET << 8
 _PLAIN_DELETE: Final = MutationKind.DELETE << 8
 _IDENTIFIED_SET: Final = MutationKind.SET | IDENTIFIED
-_IDENTIFIED_HEAD: Final = struct.Struct(">16sqBI")
-"""Client id, request id, family length, key length, after the opcode."""
-_CLIENT_AT: Final = _OPCODE_AT + 1
-_REQUEST_AT: Final = _CLIENT_AT + 16
-_BODY_AT: Final = _CLIENT_AT + IDENTITY_BYTES
+_IDENTIFIED_HEAD: Final = struct.Struct(f">13x8s8s{TAG_BYTES}xx16sqBI")
+"""Of a record: index and time as bytes, client id, request id, family length, key length."""
+_pack_use = struct.Struct(">c8s8s16sqB15s").pack
+"""`layout.pack_use` for an applied request; the digest is in two parts."""
+_ABOVE_ALL_IDS: Final = 1 << 63
+_BODY_AT: Final = _OPCODE_AT + 1 + IDENTITY_BYTES
 _IDENTIFIED_KEY_LENGTH_AT: Final = _BODY_AT + 1
 _IDENTIFIED_KEY_AT: Final = _IDENTIFIED_KEY_LENGTH_AT + 4
-_SET_BYTE: Final = bytes((MutationKind.SET,))
+_SET_IN_DEFAULT: Final = KIND_SET + family_varint(DEFAULT_FAMILY_ID)
 _COMMAND: Final = EntryKind.COMMAND
 _unpack_identified = _IDENTIFIED_HEAD.unpack_from
 _unpack_plain = _PLAIN_HEAD.unpack_from
 _INDEX_AT: Final = 13
 _INDEX_END: Final = 21
-"""The index in a record; the time follows and ends the header, as in a record of a use."""
+"""The index in a record."""
 
 
 def _too_early(needed: int) -> Refusal:
@@ -284,42 +285,31 @@ class ApplyGroup:
         Returns:
             Position of the first entry that was not staged.
         """
-        put, sessions, touched = self._put, self._sessions, self._sessions.touched
-        note, used = self._changes.append, sessions.uses.append
-        staged = 0
+        put, changes, sessions = self._put, self._changes, self._sessions
+        highest, rising, uses, noted = sessions.highest, sessions.rising, sessions.uses, len(changes)
         for entry in entries[start:stop]:
             record = entry.record
             if entry.kind != _COMMAND or record[_OPCODE_AT] != _IDENTIFIED_SET:
                 break
-            client_id, request_id, family_bytes, key_bytes = _unpack_identified(record, _CLIENT_AT)
+            version, time, client_id, request_id, family_bytes, key_bytes = _unpack_identified(record)
             end = _IDENTIFIED_KEY_AT + key_bytes
-            value = record[end:]
-            if family_bytes or (not value and end > len(record)):
+            if family_bytes or end > len(record):
                 break
-            session = touched.get(client_id)
-            if session is None:
-                session = sessions.use(client_id, entry.index, entry.time_ms)
-            else:
-                session.last_index = entry.index
-                session.last_time_ms = entry.time_ms
-            outcomes = session.outcomes
-            if outcomes is None or request_id <= session.forgotten:
-                break
-            if request_id <= outcomes.highest and request_id in outcomes:
-                break
-            version = record[_INDEX_AT:_INDEX_END]
-            if len(value) <= INLINE_VALUE_BYTES_MAX:
-                put(CURRENT_DEFAULT + record[_IDENTIFIED_KEY_AT:end], version + value)
-            else:
-                put(CURRENT_DEFAULT + record[_IDENTIFIED_KEY_AT:end], IN_HISTORY + version[1:])
-            put(HISTORY_DEFAULT + record[_IDENTIFIED_KEY_LENGTH_AT:end] + version + KIND_SET, value)
-            note(version + _SET_BYTE + record[_BODY_AT:end])
             body = new_digest()
             body.update(record[_BODY_AT:])
-            digest = _SET_BYTE + body.digest()
-            used(USE_APPLIED + record[_INDEX_AT:HEADER_BYTES] + record[_CLIENT_AT:_BODY_AT] + digest)
-            session.note(request_id, record[_REQUEST_AT:_BODY_AT] + version + digest)
-            staged += 1
+            use = _pack_use(USE_APPLIED, version, time, client_id, request_id, _SET, body.digest())
+            if request_id > highest.get(client_id, _ABOVE_ALL_IDS):
+                highest[client_id] = request_id
+                rising[client_id].append(use)
+            elif not sessions.note_set(client_id, request_id, entry.index, entry.time_ms, use):
+                break
+            uses.append(use)
+            sized_key, value = record[_IDENTIFIED_KEY_LENGTH_AT:end], record[end:]
+            row = IN_HISTORY + version[1:] if len(value) > INLINE_VALUE_BYTES_MAX else version + value
+            put(CURRENT_DEFAULT + sized_key[4:], row)
+            put(HISTORY_DEFAULT + sized_key + version + KIND_SET, value)
+            changes.append(version + _SET_IN_DEFAULT + sized_key)
+        staged = len(changes) - noted
         if staged:
             start += staged
             self.mutations += staged

@@ -10,7 +10,10 @@ any time and the journal cut at any row before the oldest use that counts.
 
 from __future__ import annotations
 
+import struct
 from heapq import merge
+from itertools import chain
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.errors import LocalError
@@ -50,6 +53,10 @@ _Head: TypeAlias = tuple[int, int, int, int]
 _CLIENT_AT: Final = len(SESSION_PREFIX)
 _ROW_AT: Final = len(PLAIN_LENGTH)
 """Where the outcome begins in its slot."""
+_requests_in: Final = struct.Struct(">2xq24x").iter_unpack
+_unpack_use: Final = struct.Struct(">xQQ16xq").unpack_from
+outcome_parts: Final = itemgetter(slice(33, 41), slice(1, 9), slice(41, None))
+"""Request id, entry and digest in the record of an applied use (`layout.pack_use`)."""
 
 
 class JournalBounds(NamedTuple):
@@ -175,6 +182,24 @@ class Session:
             outcomes.codes[request_id] = row[OUTCOME_CODE_AT:]
         if request_id > outcomes.highest:  # noqa: PLR1730 - a call of max costs more than all of this
             outcomes.highest = request_id
+
+    def note_rising(self, uses: Sequence[bytes]) -> None:
+        """Take in records of applied uses at once. Each request id must be above all before it."""
+        outcomes = self.outcomes
+        assert outcomes is not None, "a session in use has its outcomes in memory"
+        cut = _oldest_slot(self.recorded) * SLOT_BYTES
+        self.recorded += len(uses)
+        self.last_index, self.last_time_ms, outcomes.highest = _unpack_use(uses[-1])
+        # Of the uses that are forgotten at once, only the last one matters: it has the highest id.
+        rows = map(b"".join, map(outcome_parts, uses[-OUTCOMES_KEPT - 1 :]))
+        slots = PLAIN_LENGTH.join((outcomes.ring[cut:] + outcomes.ring[:cut], *rows))
+        gone, kept = slots[: -OUTCOMES_KEPT * SLOT_BYTES], slots[-OUTCOMES_KEPT * SLOT_BYTES :]
+        requests = set(chain.from_iterable(_requests_in(gone)))
+        self.forgotten = max((self.forgotten, *requests))
+        for request_id in outcomes.codes.keys() & requests:
+            del outcomes.codes[request_id]
+        cut = len(kept) - _oldest_slot(self.recorded) * SLOT_BYTES
+        outcomes.ring = bytearray(kept[cut:] + kept[:cut])
 
 
 def outcomes_stored(view: View, client_id: bytes, recorded: int) -> tuple[list[bytes], bool]:

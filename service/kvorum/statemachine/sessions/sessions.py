@@ -7,13 +7,16 @@ that a request costs no read of the store. In the store a group leaves one row w
 of sessions that fell behind (`journal`).
 
 What a group stages here counts only once the group is written: `begin` undoes whatever an unfinished group left.
+
+A set whose request id is above all of its session is new, whatever else the session holds. Such *rising* sets only
+collect their records. `_settle` takes them into the session, and must come before every look at a session.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict, deque
+from collections import OrderedDict, defaultdict, deque
 from itertools import chain, islice
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
 
 from kvorum.statemachine.rows.layout import (
@@ -40,7 +43,15 @@ from kvorum.statemachine.rows.layout import (
     pack_use,
     unpack_head,
 )
-from kvorum.statemachine.sessions.journal import JournalBounds, JournalRow, Outcomes, Replay, Session, outcomes_stored
+from kvorum.statemachine.sessions.journal import (
+    JournalBounds,
+    JournalRow,
+    Outcomes,
+    Replay,
+    Session,
+    outcome_parts,
+    outcomes_stored,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -64,6 +75,11 @@ Counted in outcomes and heads, which were once a row each: every replica must st
 JOURNAL_BOUNDS: Final = JournalBounds()
 _last_index: Final = attrgetter("last_index", "client_id")
 """The client id decides among the sessions of one fence: every replica must forget them in the same order."""
+_moment: Final = itemgetter(slice(1, 33))
+_client: Final = itemgetter(slice(16, None))
+"""Entry, time and client id in the record of a use, which sort as `_last_index`; and the client id in those."""
+_run: Final = deque[object](maxlen=0).extend
+"""Exhausts an iterator: a loop without the interpreter."""
 
 
 class Sessions:
@@ -103,6 +119,13 @@ class Sessions:
         """Sessions that the group at hand has used."""
         self.uses: list[bytes] = []
         """Records of what it did with them."""
+        self.highest: dict[bytes, int] = {}
+        """Who may send rising sets, and above which id. These sessions are loaded and behind, and not touched."""
+        self.rising: defaultdict[bytes, list[bytes]] = defaultdict(list)
+        self._unsettled: defaultdict[bytes, list[bytes]] = defaultdict(list)
+        """Records of rising sets by client: of the group at hand, and of written groups."""
+        self._setters: set[bytes] = set()
+        """Who has had a set in the group that was not known to be rising."""
         self._dropped: set[bytes] = set()
         self._created = 0
         self._walk: Iterator[Session] | None = None
@@ -125,6 +148,7 @@ class Sessions:
     def oldest_time_ms(self) -> int | None:
         """Entry time of the last use of the session that was not used for longest; None without sessions."""
         for session in self._all.values():
+            self._settle(session.client_id)
             return session.last_time_ms
         return None
 
@@ -156,9 +180,19 @@ class Sessions:
         if self._new_maximum is not None:
             self.maximum = self._new_maximum
         self._old_format = False
-        if not self.touched and not self.uses and not self._dropped and len(self._loaded) <= RINGS_LOADED_MAX:
-            self._clear(None)
-            return
+        if self.uses or self.touched or self._dropped:
+            self._adopt_journal()
+            self._adopt_touched()
+        if self.rising:
+            self._adopt_rising()
+        loaded, behind = self._loaded, self._behind
+        if (excess := len(loaded) - RINGS_LOADED_MAX) > 0:
+            # Who is behind stays: the outcomes are in no ring yet. They are always few.
+            for client_id in list(islice((each for each in loaded if each not in behind), excess)):
+                loaded.pop(client_id).outcomes = None
+        self._clear(None)
+
+    def _adopt_touched(self) -> None:
         everyone, loaded, behind, written = self._all, self._loaded, self._behind, self._written
         for client_id in self._dropped:
             del everyone[client_id]
@@ -166,28 +200,24 @@ class Sessions:
             behind.pop(client_id, None)
         for client_id in written:
             behind.pop(client_id, None)
-        self._adopt_journal()
         row = 0 if self._new_row is None else self._new_row.last
-        last_of_all, last_loaded = everyone.move_to_end, loaded.move_to_end
         for session in sorted(self.touched.values(), key=_last_index):
             client_id = session.client_id
-            if client_id not in behind and client_id not in written:
-                behind[client_id] = row
-            if session.before is None:
-                everyone[client_id] = loaded[client_id] = session
-                continue
+            if client_id not in written:
+                behind.setdefault(client_id, row)
+                if client_id in self._setters and session.outcomes is not None:
+                    self.highest[client_id] = max(session.outcomes.highest, session.forgotten)
             session.before = None
-            last_of_all(client_id)
-            if client_id in loaded:
-                last_loaded(client_id)
-            else:
-                loaded[client_id] = session
-        excess = len(loaded) - RINGS_LOADED_MAX
-        if excess > 0:
-            # Who is behind stays: the outcomes are in no ring yet. They are always few.
-            for client_id in list(islice((each for each in loaded if each not in behind), excess)):
-                loaded.pop(client_id).outcomes = None
-        self._clear(None)
+            everyone[client_id] = loaded[client_id] = session
+            everyone.move_to_end(client_id)
+            loaded.move_to_end(client_id)
+
+    def _adopt_rising(self) -> None:
+        """Keep the records, and put all sessions that the group has used in the order of their last uses."""
+        _run(map(list.extend, map(self._unsettled.__getitem__, self.rising), self.rising.values()))
+        used = list(filter(self._all.__contains__, map(_client, sorted(map(_moment, self.uses)))))
+        _run(map(self._all.move_to_end, used))
+        _run(map(self._loaded.move_to_end, used))
 
     def _adopt_journal(self) -> None:
         for _ in range(self._cut):
@@ -200,6 +230,8 @@ class Sessions:
         self._batch = batch
         self.touched.clear()
         self.uses.clear()
+        self.rising.clear()
+        self._setters.clear()
         self._dropped.clear()
         self._created = 0
         self._walk = None
@@ -265,6 +297,7 @@ class Sessions:
     def _put_session(self, session: Session) -> None:
         """Put head and ring of a session as it is at the end of the group."""
         assert self._batch is not None
+        self._settle(session.client_id)
         if session.outcomes is None:
             self._load(session)
         assert session.outcomes is not None
@@ -286,6 +319,8 @@ class Sessions:
 
     def use(self, client_id: bytes, index: Index, time_ms: int) -> Session:
         """The session of a client, made if there is none, with its outcomes in memory; it counts as used just now."""
+        if client_id in self.highest:
+            self._settle(client_id)
         session = self.touched.get(client_id)
         if session is None:
             session = None if client_id in self._dropped else self._all.get(client_id)
@@ -304,6 +339,29 @@ class Sessions:
         session.last_index = index
         session.last_time_ms = time_ms
         return session
+
+    def note_set(self, client_id: bytes, request_id: int, index: Index, time_ms: int, use: bytes) -> bool:
+        """Keep the outcome of a set that may not be rising, given the record of its use; False unless it is new."""
+        session = self.use(client_id, index, time_ms)
+        outcomes = session.outcomes
+        assert outcomes is not None
+        if request_id <= session.forgotten or (request_id <= outcomes.highest and request_id in outcomes):
+            return False
+        session.note(request_id, b"".join(outcome_parts(use)))
+        self._setters.add(client_id)
+        return True
+
+    def _settle(self, client_id: bytes) -> None:
+        """Take the rising sets of a client into its session, which is touched if the group at hand has some."""
+        if self.highest.pop(client_id, None) is None:
+            return
+        session = self._all[client_id]
+        if uses := self._unsettled.pop(client_id, None):
+            session.note_rising(uses)
+        if uses := self.rising.pop(client_id, None):
+            session.before = session.head
+            self.touched[client_id] = session
+            session.note_rising(uses)
 
     def _load(self, session: Session) -> None:
         """Bring the outcomes of a session into memory, as they were before the group."""
@@ -363,6 +421,8 @@ class Sessions:
         """The least recently used session, the group's own doings included."""
         if self._walk is None:
             self._walk = iter(self._all.values())
+        for client_id in list(self.rising):
+            self._settle(client_id)
         touched, dropped = self.touched, self._dropped
         candidate = self._candidate
         while candidate is None or candidate.client_id in touched or candidate.client_id in dropped:
@@ -371,6 +431,7 @@ class Sessions:
                 self._candidate = None
                 return min(touched.values(), key=_last_index, default=None)
         self._candidate = candidate
+        self._settle(candidate.client_id)
         return candidate
 
     def _forget_oldest(self, index: Index) -> int:

@@ -147,6 +147,8 @@ def test_journal_stays_within_its_bounds_and_knows_them_after_a_start(make_store
                 for known in (live, restarted):
                     assert sorted(known._behind.values()) == list(known._behind.values())
                 assert live._journal == restarted._journal
+                for client_id in list(live.highest):
+                    live._settle(client_id)
                 assert [(each.client_id, each.head) for each in live._all.values()] == [
                     (each.client_id, each.head) for each in restarted._all.values()
                 ]
