@@ -19,7 +19,7 @@ from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.aside import is_retried
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
-from kvorum.thrift.adapter.shared_watches import SharedWatches
+from kvorum.thrift.adapter.shared_watches import RIGHTS_CHANGED, SharedWatches
 from kvorum.thrift.admission import Flow
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
@@ -127,11 +127,6 @@ _LATE_WRITE: Final = Refusal(
 )
 _LATE_READ: Final = Refusal(
     ErrorCode.TIMEOUT, "requests before it on this connection took all its time; use several connections"
-)
-
-
-_RIGHTS_CHANGED: Final = Refusal(
-    ErrorCode.UNAVAILABLE, "the rights of this client were changed while it waited; nothing was done, ask again"
 )
 
 
@@ -593,7 +588,7 @@ class Connection(asyncio.Protocol):
     def shared_watches(self) -> SharedWatches:
         """The watches that are answered out of order."""
         if self._watches is None:
-            self._watches = SharedWatches(self._write, lambda: self._choked)
+            self._watches = SharedWatches(self.edge, self._write, lambda: self._choked)
         return self._watches
 
     def hold_back(self) -> None:
@@ -767,17 +762,17 @@ class Connection(asyncio.Protocol):
             self._choose_backlog()
         if self.rights is None or self.rights is before or (before is not None and self.rights.covers(before)):
             return
-        self._refuse_undone(self.rights)
+        self._refuse_undone()
 
-    def _refuse_undone(self, rights: Rights) -> None:
+    def _refuse_undone(self) -> None:
         """Refuse the calls that the former rights have allowed, except writes that may be in the log."""
         for write, _ in self.flow.waiting:
-            write.fail(_RIGHTS_CHANGED)
+            write.fail(RIGHTS_CHANGED)
         for call in tuple(islice(self._calls, len(self._calls) - len(self._waiting))):
             if call.reply is None and call.method.order == Order.READ:
-                call.fail(_RIGHTS_CHANGED)
+                call.fail(RIGHTS_CHANGED)
         if self._watches is not None:
-            self._watches.check(rights, _RIGHTS_CHANGED)
+            self._watches.check()
 
     @property
     def is_stranger(self) -> bool:

@@ -8,6 +8,7 @@ whoever follows the changes is a position in them, and reads on from there, on a
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.operations import DEFAULT_FAMILY_NAME, KeyRange, merged
@@ -65,7 +66,8 @@ class Located(NamedTuple):
 class Commits:
     """The changes of whole commits that follow each other in the log."""
 
-    __slots__ = ("_clears", "_ordered", "_places", "after", "encoded", "keys", "kinds", "size", "upto", "versions")
+    _cleared: Sequence[KeyRange] = ()
+    """What the clears cover, ascending; made when `reaches` first needs it."""
 
     def __init__(
         self,
@@ -128,11 +130,6 @@ class Commits:
         begin, end = self.keys[place], self._clears[place]
         return end[CURRENT_KEY_OFFSET:] if end[:CURRENT_KEY_OFFSET] == begin[:CURRENT_KEY_OFFSET] else b""
 
-    @property
-    def has_clears(self) -> bool:
-        """Whether a range was cleared, so that keys were changed that are not named."""
-        return bool(self._clears)
-
     def _clears_in(self, ranges: Located) -> list[int]:
         """Places of the clears that reach into these ranges."""
         begins, ends, keys = ranges.begins, ranges.ends, self.keys
@@ -143,15 +140,18 @@ class Commits:
                 found.append(place)
         return found
 
-    def touch(self, ranges: Located) -> bool:
-        """Whether something in these ranges was changed."""
+    def reaches(self, begin: bytes, end: bytes) -> bool:
+        """Whether something in this range of `current` keys was changed."""
         ordered = self._ordered
-        count = len(ordered)
-        for begin, end in zip(ranges.begins, ranges.ends, strict=True):
-            place = bisect_left(ordered, begin)
-            if place < count and ordered[place] < end:
-                return True
-        return bool(self._clears) and bool(self._clears_in(ranges))
+        place = bisect_left(ordered, begin)
+        if place < len(ordered) and ordered[place] < end:
+            return True
+        if not self._clears:
+            return False
+        if not self._cleared:
+            self._cleared = finished(merged([KeyRange(b"", self.keys[at], to) for at, to in self._clears.items()]))
+        place = bisect_right(self._cleared, begin, key=attrgetter("end"))
+        return place < len(self._cleared) and self._cleared[place].begin < end
 
     def select(self, ranges: Located, above: Index) -> list[int]:
         """Places of the changes in these ranges above a version, ascending by version, family name and key."""

@@ -93,7 +93,7 @@ class Edge:
         self.denials: dict[str, int] = {}
         """Answers to wrong tokens that are on their way, by address."""
         self.recent = RecentAverage(clock, self.methods)
-        self.watchers = Watchers(routing, state, scheduler, clock, on_defect)
+        self.watchers = Watchers(routing, state, scheduler, clock, on_defect, self.call_later, logger)
         """Those who wait for changes."""
 
     def _new_admission(self, logger: structlog.typing.FilteringBoundLogger) -> Admission:
@@ -103,9 +103,9 @@ class Edge:
             self.routing.write, heavy_clients, wait_s, clock=self.clock, wall=self.wall, later=self.call_later
         )
 
-    def call_later(self, pause_s: float, call: Callable[[], None]) -> None:
+    def call_later(self, pause_s: float, call: Callable[[], None]) -> asyncio.TimerHandle:
         """For those that are made before the server starts."""
-        self.later(pause_s, call)
+        return self.later(pause_s, call)
 
 
 def _no_loop(delay_s: float, callback: Callable[[], None]) -> asyncio.TimerHandle:

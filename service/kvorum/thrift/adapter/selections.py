@@ -2,18 +2,18 @@
 What the watch calls of a node ask for, and which of them a change concerns.
 
 Calls that ask for the same ranges share one `Selection`. A call comes back with the same ranges a moment after it was
-answered, so a selection is kept for a while when nobody uses it, and its place in the index with it.
+answered, so the few selections that were used last keep their places in the index.
 """
 
 from __future__ import annotations
 
-from bisect import bisect_left, bisect_right
 from typing import TYPE_CHECKING, Final
 
+from kvorum.thrift.adapter.range_tree import RangeTree, Span
 from kvorum.thrift.budget import Budget
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
     from typing import Protocol
 
     from kvorum.core.errors import Refusal
@@ -29,38 +29,25 @@ if TYPE_CHECKING:
         refusal: Refusal | None
         """Why this call cannot wait any longer."""
 
-        def wake(self) -> None:
-            """Go on when it is its turn: time is up, or `refusal` says why it ends."""
-            ...
-
         def resume(self) -> None:
-            """Go on at once: something has changed."""
+            """Go on at once: something has changed, time is up, or `refusal` says why it ends."""
             ...
 
 
 SELECTIONS_BYTES_MAX: Final = 64 * 1024 * 1024
 """Memory of all selections of a node, about 100,000 ranges."""
 
-UNUSED_BYTES_MAX: Final = 8 * 1024 * 1024
-"""Memory of those that no call uses: 10,000 with one range each."""
+UNUSED_BYTES_MAX: Final = 256 * 1024
+"""Memory of those that no call uses: 400 with one range each. A write into their ranges has to look at them."""
 
 RANGE_BYTES: Final = 600
 """What a range takes in memory beside its keys."""
-
-PART_RANGES: Final = 512
-"""Ranges of one part of the index: it is built in three milliseconds."""
-
-NEW_MAX: Final = 32
-"""Selections that are looked through one by one before they become a part of the index."""
-
-RELOCATED_TOGETHER: Final = 100
-"""Selections that are located again in one slice of work."""
 
 
 class Selection:
     """Ranges that at least one watch call asks for, or asked for a moment ago."""
 
-    __slots__ = ("calls", "located", "part", "size", "users", "wanted")
+    __slots__ = ("calls", "located", "size", "spans", "users", "wanted")
 
     def __init__(self, wanted: tuple[WatchedRange, ...], located: Located, size: int) -> None:
         self.wanted = wanted
@@ -71,57 +58,8 @@ class Selection:
         """Calls that are not answered."""
         self.calls: dict[Watcher, None] = {}
         """Those of them that wait for a change, in the order in which they came."""
-        self.part: Part | None = None
+        self.spans: tuple[Span[Selection], ...] = ()
         """Where it is in the index."""
-
-
-class Part:
-    """
-    A part of the index that never changes: a segment tree over the bounds of its ranges.
-
-    A range is noted at the few nodes that cover it exactly; those that hold a key are on the way from its leaf to the
-    root. So looking a key up takes some ten steps, however the ranges overlap.
-    """
-
-    def __init__(self, members: Sequence[Selection]) -> None:
-        self.members = members
-        self.dropped = 0
-        """Members that nobody asks for any more."""
-        ranges = [(selection, selection.located) for selection in members]
-        self._points = points = sorted({key for _, at in ranges for key in (*at.begins, *at.ends)})
-        self._nodes: dict[int, list[Selection]] = {}
-        leaves = len(points)
-        for selection, located in ranges:
-            selection.part = self
-            for begin, end in zip(located.begins, located.ends, strict=True):
-                low, high = bisect_left(points, begin) + leaves, bisect_left(points, end) + leaves
-                while low < high:
-                    if low & 1:
-                        self._nodes.setdefault(low, []).append(selection)
-                        low += 1
-                    if high & 1:
-                        high -= 1
-                        self._nodes.setdefault(high, []).append(selection)
-                    low >>= 1
-                    high >>= 1
-
-    def touched(self, commits: Commits) -> dict[Selection, None]:
-        """Members in whose ranges something was changed."""
-        keys = commits.keys
-        if len(self.members) <= len(keys) or commits.has_clears:
-            return dict.fromkeys(selection for selection in self.members if commits.touch(selection.located))
-        found: dict[Selection, None] = {}
-        points, nodes = self._points, self._nodes
-        for key in keys:
-            node = bisect_right(points, key) - 1
-            if node < 0:
-                continue
-            node += len(points)
-            while node:
-                if node in nodes:
-                    found.update(dict.fromkeys(nodes[node]))
-                node >>= 1
-        return found
 
 
 class Selections:
@@ -137,8 +75,7 @@ class Selections:
         """Those with a family that did not exist."""
         self._families_count = 0
         """How many families there were when these were located."""
-        self._new: list[Selection] = []
-        self._parts: dict[Part, None] = {}
+        self._index: RangeTree[Selection] = RangeTree()
 
     def __len__(self) -> int:
         """Selections that are known."""
@@ -188,67 +125,35 @@ class Selections:
         self._memory.give_back(selection.size)
         del self._known[selection.wanted]
         self._incomplete.pop(selection, None)
-        self._remove(selection)
+        for span in selection.spans:
+            self._index.remove(span)
+        selection.spans = ()  # they refer to it
 
-    # --- the index ----------------------------------------------------------------------------------------------------
-
-    def _add(self, selection: Selection) -> None:
-        self._new.append(selection)
-        if len(self._new) >= NEW_MAX or len(selection.wanted) >= NEW_MAX:
-            self._build(self._new)
-            self._new = []
-
-    def _build(self, members: list[Selection]) -> None:
-        """Put these into parts, together with those of parts that are not full."""
-        for part in [part for part in self._parts if _ranges(part.members) < PART_RANGES // 2]:
-            del self._parts[part]
-            members = [selection for selection in part.members if selection.part is part] + members
-        while members:
-            count = size = 0
-            while count < len(members) and size < PART_RANGES:
-                size += len(members[count].wanted)
-                count += 1
-            self._parts[Part(members[:count])] = None
-            members = members[count:]
-
-    def _remove(self, selection: Selection) -> None:
-        part, selection.part = selection.part, None
-        if part is None:
-            self._new.remove(selection)
-            return
-        part.dropped += 1
-        if part.dropped * 2 > len(part.members):
-            del self._parts[part]
-            self._build([member for member in part.members if member.part is part])
-
-    def touched(self, commits: Commits) -> Iterator[dict[Selection, None]]:
-        """Selections in whose ranges something was changed, in slices; one may come twice."""
-        yield dict.fromkeys(selection for selection in self._new if commits.touch(selection.located))
-        for part in list(self._parts):
-            yield part.touched(commits)
+    def touched(self, commits: Commits) -> Iterator[Selection | None]:
+        """Selections in whose ranges something was changed; one may come twice. None is a moment to serve others."""
+        return self._index.search(commits.reaches)
 
     def locate_again(self, feed: ChangeFeed) -> Iterator[None]:
         """Take in families that have come into being; yields where others may be served."""
-        if not self._incomplete or feed.families_count == self._families_count:
-            return
-        self._families_count = feed.families_count
-        for count, selection in enumerate(list(self._incomplete), 1):
-            if selection in self._incomplete:
-                self.refresh(selection, feed)
-            if count % RELOCATED_TOGETHER == 0:
+        while self._incomplete and feed.families_count != self._families_count:
+            self._families_count = feed.families_count
+            for selection in list(self._incomplete):
+                if selection in self._incomplete:
+                    self.refresh(selection, feed)
                 yield
 
     def refresh(self, selection: Selection, feed: ChangeFeed) -> Located:
         """Where the ranges are now, if a family of them was missing."""
         located = feed.locate(selection.wanted)
         if len(located.families) > len(selection.located.families):
-            self._remove(selection)
             selection.located = located
             self._add(selection)
             if located.complete:
                 del self._incomplete[selection]
         return located
 
-
-def _ranges(members: Sequence[Selection]) -> int:
-    return sum(len(selection.wanted) for selection in members)
+    def _add(self, selection: Selection) -> None:
+        """Put its new ranges into the index. The others stay in their places, where a search under way finds them."""
+        known = {(span.begin, span.end) for span in selection.spans}
+        ranges = zip(selection.located.begins, selection.located.ends, strict=True)
+        selection.spans += tuple([self._index.add(*each, selection) for each in ranges if each not in known])

@@ -15,7 +15,6 @@ from kvorum.thrift.protocol.codec import OVERSIZED, Request
 from kvorum.thrift.protocol.replies import WATCH_TEMPLATE
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Iterator, Sequence
 
     from kvorum.core.ids import Index
@@ -35,8 +34,13 @@ EVENTS_MAX: Final = 10_000
 STEP_BYTES: Final = 256 * 1024
 """Bytes of events that are gathered in one step of work."""
 
+FIRST_STEP_BYTES: Final = 16 * 1024
+"""The same for the first step. On a shared connection, a reply that needs no second step passes the larger ones."""
+
 STEP_EVENTS: Final = 64
-"""The same in events, most of which need a look into the store: half a millisecond."""
+"""Events of one step, most of which need a look into the store: half a millisecond."""
+
+_NO_STEPS: Final[Iterator[float]] = iter(())
 
 _CROWDED: Final = Refusal(
     ErrorCode.OVERLOADED, "this node watches as many ranges as it has memory for; watch fewer, or at another node"
@@ -47,6 +51,7 @@ class WatchCall(ReadCall, method="watch"):
     """A watch. It begins when the calls before it on its connection are answered, and holds up those after it."""
 
     __slots__ = (
+        "before_events",
         "bytes_max",
         "events",
         "from_version",
@@ -57,7 +62,6 @@ class WatchCall(ReadCall, method="watch"):
         "selection",
         "size",
         "steps",
-        "timer",
         "used_s",
         "wanted",
         "watch_id",
@@ -76,11 +80,12 @@ class WatchCall(ReadCall, method="watch"):
         self.selection: Selection | None = None
         self.refusal: Refusal | None = None
         """Why this call cannot wait any longer."""
-        self.timer: asyncio.TimerHandle | None = None
+        self.before_events: Index = 0
+        """Its position before the first of its events."""
         self.events: list[bytes] = []
         self.whole = 0
         """How many of the events are of complete commits."""
-        self.steps: Iterator[float] = iter(())
+        self.steps = _NO_STEPS
         self.reserved = 0
         """Bytes taken from `Edge.backlog`."""
         self.used_s = 0.0
@@ -135,28 +140,19 @@ class WatchCall(ReadCall, method="watch"):
 
     def hurry(self) -> None:
         """The client sends nothing more: say at once that nothing has changed, if so."""
-        if self.timer is not None:
-            self.wake()
-
-    def wake(self) -> None:
-        """Go on when it is its turn: time is up, or `refusal` says why it ends."""
-        self._leave()
-        self.connection.edge.scheduler.add(self)
+        if self.connection.edge.watchers.leave(self):
+            self._start_over()
+            self.connection.edge.scheduler.add(self)
 
     def resume(self) -> None:
-        """Go on at once: something has changed."""
-        self._leave()
+        """Go on at once: something has changed, time is up, or `refusal` says why it ends."""
+        self.connection.edge.watchers.leave(self)
+        self._start_over()
         self.proceed()
 
-    def _leave(self) -> None:
-        """Wait no longer."""
-        edge = self.connection.edge
-        if self.timer is not None:
-            self.timer.cancel()
-            self.timer = None
-        edge.watchers.leave(self)
+    def _start_over(self) -> None:
         # The time of an answer counts from when there was one to give.
-        self.received = edge.clock()
+        self.received = self.connection.edge.clock()
         self.steps = self._follow()
 
     def proceed(self) -> None:
@@ -182,35 +178,21 @@ class WatchCall(ReadCall, method="watch"):
         """Gather events up to what is applied, then answer, or wait; yields pauses in seconds, mostly 0."""
         edge = self.connection.edge
         state, watchers = edge.state, edge.watchers
+        if self.selection is None:
+            self.selection = watchers.selections.make(self.wanted, state.feed)
+        if self.selection is None:
+            watchers.lacks_memory("ranges")
+            self.refusal = _CROWDED
         if self.refusal is not None:
             self.fail(self.refusal)
             return
-        if self.selection is None:
-            self.selection = watchers.selections.make(self.wanted, state.feed)
-            if self.selection is None:
-                self.fail(_CROWDED)
-                return
-        asked = (self.selection, self.position, self.limit, state.applied_index)
-        if watchers.answer is not None and watchers.answer.asked == asked:
-            self._send(watchers.answer)
+        asked = (self.wanted, self.position, self.limit, state.applied_index)
+        if (answer := watchers.answer) is not None and answer.asked == asked:
+            yield from self._repeat(answer)
             return
-        self.events = []
-        self.whole = self.size = 0
-        while self.position < state.applied_index:
-            if self._is_gone() or self._is_late():
-                return
-            commits = watchers.recent.after(self.position)
-            located = self.selection.located
-            if not located.complete:
-                located = watchers.selections.refresh(self.selection, state.feed)
-            places = commits.select(located, self.position)
-            if places:
-                yield from self._take(commits, places, located)
-                if self.reply is not None:
-                    return
-            self.position = commits.upto
-            if self.position < state.applied_index:
-                yield 0
+        yield from self._gather()
+        if self.reply is not None:
+            return
         if self.events:
             answer = Answer(asked, len(self.events), WATCH_TEMPLATE.rest(self.events, self.position, has_more=False))
             if len(answer.rest) <= ANSWER_KEPT_BYTES_MAX:
@@ -219,13 +201,50 @@ class WatchCall(ReadCall, method="watch"):
         else:
             self._settle()
 
+    def _repeat(self, answer: Answer) -> Iterator[float]:
+        """Send what another call got. A large reply takes a second step, as if it were gathered."""
+        if len(answer.rest) >= FIRST_STEP_BYTES:
+            if self._makes_way():
+                return
+            yield 0
+        self._send(answer)
+
+    def _makes_way(self) -> bool:
+        """Whether its reply, which is large, has to wait for others; it will then start over."""
+        return False
+
+    def _gather(self) -> Iterator[float]:
+        """Take the events up to what is applied, unless the call is answered on the way."""
+        state, watchers, selection = self.connection.edge.state, self.connection.edge.watchers, self.selection
+        assert selection is not None
+        self.events = []
+        self.whole = self.size = 0
+        while self.position < state.applied_index:
+            if self._is_gone() or self._is_late():
+                return
+            commits = watchers.recent.after(self.position)
+            located = selection.located
+            if not located.complete:
+                located = watchers.selections.refresh(selection, state.feed)
+            if places := commits.select(located, self.position):
+                if not self.events:
+                    self.before_events = commits.versions[places[0]] - 1
+                yield from self._take(commits, places, located)
+                if self.reply is not None:
+                    return
+            self.position = commits.upto
+            if self.position < state.applied_index:
+                yield 0
+
     def _settle(self) -> None:
         """Nothing has changed up to now: wait, or say so."""
         edge = self.connection.edge
         applied_index, now = edge.state.applied_index, edge.clock()
         if now < self.deadline and not self.connection.half_closed:
-            self.timer = edge.later(self.deadline - now, self.wake)
-            edge.watchers.wait(self)
+            if edge.watchers.refusal is None:
+                edge.watchers.wait(self, self.deadline)
+            else:
+                self.fail(edge.watchers.refusal)
         elif self.position > applied_index:
             text = f"version {self.position} is not applied on this node yet (it shows {applied_index})"
             self.fail(Refusal(ErrorCode.FUTURE_VERSION, f"{text}; retry later or on another node"))
@@ -237,7 +256,7 @@ class WatchCall(ReadCall, method="watch"):
         edge = self.connection.edge
         event_of, versions, events = edge.watchers.recent.event, commits.versions, self.events
         bytes_max = self.bytes_max
-        step_size = self.size + STEP_BYTES
+        step_size = self.size + STEP_BYTES if self.size else FIRST_STEP_BYTES
         version = 0
         for count, place in enumerate(places, 1):
             if versions[place] != version:
@@ -268,6 +287,7 @@ class WatchCall(ReadCall, method="watch"):
             if self.whole:
                 self._answer(has_more=True)
             elif not self._is_late():
+                edge.watchers.lacks_memory("replies")
                 yield ROOM_POLL_S
         if self.reply is None:
             self.reserved = size
@@ -327,11 +347,8 @@ class WatchCall(ReadCall, method="watch"):
         """Give back all that others need."""
         edge = self.connection.edge
         # The steps refer to this call: kept, they would leave megabytes to the garbage collector.
-        self.steps = iter(())
+        self.steps = _NO_STEPS
         self._drop_events()
-        if self.timer is not None:
-            self.timer.cancel()
-            self.timer = None
         if self.selection is not None:
             edge.watchers.leave(self)
             edge.watchers.selections.release(self.selection)

@@ -49,7 +49,7 @@ def pieces(executor, after: int) -> list[Commits]:
 def events(executor, commits: Commits, ranges, after: int) -> list[tuple]:
     located = executor.feed.locate(ranges)
     places = commits.select(located, after)
-    assert bool(commits.select(located, 0)) is commits.touch(located)
+    assert bool(commits.select(located, 0)) is any(map(commits.reaches, located.begins, located.ends))
     return [
         (
             commits.versions[place],
@@ -122,7 +122,8 @@ def test_clear_of_a_range_reaches_everybody_whose_ranges_it_touches(store) -> No
         for begin, end, touched in ((b"c", b"cc", 1), (b"b", b"b\0", 2), (b"d", None, 0), (b"", b"b", 0)):
             located = executor.feed.locate([(b"", begin, end)])
             places = commits.select(located, 1)
-            assert (touched, bool(touched) or begin == b"") == (len(places), commits.touch(located))
+            reached = any(map(commits.reaches, located.begins, located.ends))
+            assert (touched, bool(touched) or begin == b"") == (len(places), reached)
             assert [3, 1][:touched] == [commits.kinds[place] for place in places]
 
 

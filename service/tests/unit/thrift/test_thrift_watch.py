@@ -318,7 +318,7 @@ async def test_watch_of_a_client_that_is_gone_leaves_nothing(edge, wire) -> None
     line.send(wire.message("watch", ranges=EVERYTHING, from_version=0) * 2)
     await line.replies()
     (delay_s, _), watchers = edge.later[0], edge.server.edge.watchers
-    assert 5.0 == delay_s
+    assert 5.0 <= delay_s < 5.01
     line.connection.connection_lost(None)
     put(edge, b"k")
     await line.replies()
