@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies read-scaling calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -56,6 +56,7 @@ test-all: $(READY) ## run all tests
 
 release-check: ## run CI, and then the checks that are too long for CI
 	@.ci/run
+	@$(MAKE) --no-print-directory prices
 	@$(MAKE) --no-print-directory raftos quick VENV=build/newest PYTHON=$(NEWEST)
 	@source .ci/tools && $(MAKE) --no-print-directory oldest-rest crash teeth abuse
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=2000
@@ -201,6 +202,10 @@ read-scaling: $(READY) ## measure reads a second on 1, 3 and 5 nodes with equal 
 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
 	@$(MEASURE) calls $(CALLS)
+
+prices: $(READY) ## count the work of common calls, and fail at 3 % more than is recorded; PRICES=--help
+	@$(NEED_C)
+	@$(MEASURE) prices $(PRICES)
 
 steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; STEADY=--help
 	@$(NEED_C)

@@ -33,9 +33,9 @@ Result = dict[str, Any]
 
 NAMES: Final = (
     "against", "archive", "backups", "calls", "clear", "client-cpu", "console", "endurance", "engines", "failover",
-    "false-alarms", "fleet", "footprint", "handshakes", "idle", "job-queue", "job-queue-soak", "moments", "programs",
-    "protection", "read-scaling", "restart", "sick", "steady", "strategies", "tasks", "tasks-soak", "throughput",
-    "used-store",
+    "false-alarms", "fleet", "footprint", "handshakes", "idle", "job-queue", "job-queue-soak", "moments", "prices",
+    "programs", "protection", "read-scaling", "restart", "sick", "steady", "strategies", "tasks", "tasks-soak",
+    "throughput", "used-store",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 
