@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
+import os
+import random
 import shutil
+import signal
 import subprocess
 
 import pytest
@@ -16,6 +20,8 @@ from tests.support.waiting import eventually, until
 
 FORKS = """
 import asyncio, gc, os, signal, sys, time, kvorum
+from kvorum_client.database._blocking import blocking_mirror
+from kvorum_client.database._blocking.loop_thread import loop_thread
 
 def in_child(work):
     if not (pid := os.fork()):
@@ -30,17 +36,30 @@ def follows():
     while mirror["k"] != number:
         time.sleep(0.01)
 
-def begins_current():
+def begins_with_the_inherited():
+    time.sleep(0.05)
+    assert mirror.age >= 0.05
+    follows()
+    mirror.close()
+
+def reads_on_the_clients_loop():
+    async def read():
+        return mirror["k"]
+    time.sleep(0.01)
+    assert loop_thread().call(read()) >= 0
+    follows()
+
+def waits_if_the_inherited_is_old():
+    blocking_mirror.REFRESH_S_MAX, blocking_mirror.FORK_WAIT_S = 0, 60
     number = db.increment("k")
     time.sleep(0.01)
     assert mirror["k"] == number
-    follows()
-    mirror.close()
 
 db = kvorum.connect(sys.argv[1])
 db.set("k", 0)
 mirror = db.mirror()
-in_child(begins_current)
+for work in (begins_with_the_inherited, reads_on_the_clients_loop, waits_if_the_inherited_is_old):
+    in_child(work)
 follows()
 
 async def follows_async():
@@ -50,7 +69,7 @@ async def follows_async():
 
 loop, async_db = asyncio.new_event_loop(), kvorum.connect_async(sys.argv[1])
 async_mirror = loop.run_until_complete(async_db.mirror())
-in_child(lambda: asyncio.run(follows_async()))
+in_child(lambda: (time.sleep(0.01), async_mirror["k"], asyncio.run(follows_async())))
 loop.run_until_complete(follows_async())
 
 def is_refused():
@@ -74,6 +93,74 @@ async def test_mirror_goes_on_in_parent_and_child(kind, make_cluster, tmp_path):
 
     assert ended.returncode == 0, ended.stderr
     assert "stays with the process that opened it" in ended.stdout
+
+
+MODEL = """
+import json, logging, os, sys, time, kvorum
+
+logging.disable(logging.WARNING)
+mirror = kvorum.connect(sys.argv[1]).mirror()
+print(flush=True)
+while line := os.read(0, 100).strip():
+    if line == b"fork":
+        if os.fork():
+            os._exit(0)
+        time.sleep(0.01)
+    while line == b"refresh":
+        try:
+            mirror.refresh()
+            break
+        except kvorum.UnavailableError:
+            pass
+    print(json.dumps([os.getpid(), [*mirror.items()]]), flush=True)
+"""
+
+
+async def test_mirror_shows_only_states_that_existed(make_cluster, tmp_path):
+    """Through large clears, forks in an outage, and a directory that is put back while the reader is paused."""
+    cluster, chance = make_cluster(nodes=1), random.Random(1)
+    node, directory, url = await cluster.serve(), cluster.data_directory(0), f"{cluster.url}?timeout=60"
+
+    def ask(command):
+        reader.stdin.write(command)
+        pid, items = json.loads(reader.stdout.readline())
+        return pid, dict(items)
+
+    def write():
+        first = chance.randrange(1200)
+        for change in (
+            lambda: db.set_many({key: chance.random() for key in range(first, first + 1500)}),
+            lambda: db.run(lambda tr: tr.clear(begin=first + 100, end=first + 1400)),
+            *[lambda: db.set(chance.randrange(3000), 0)] * 3,
+        ):
+            change()
+        return dict(db.items())
+
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+    with kvorum.connect(url) as db, subprocess.Popen([*PYTHON, MODEL, url], **pipes) as reader:
+        reader.stdout.readline()
+        stored = write()
+        assert ask(b"refresh")[1] == stored
+        node.kill()
+        shutil.copytree(directory, tmp_path / "copy")
+        assert ask(b"fork")[1] == stored
+        node.start()
+        undone = write()
+        pid, shown = ask(b"refresh")
+        assert shown == undone
+
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            node.kill()
+            shutil.rmtree(directory)
+            shutil.move(tmp_path / "copy", directory)
+            node.start()
+            write()
+            stored = write()
+        finally:
+            os.kill(pid, signal.SIGCONT)
+        assert ask(b"read")[1] in (undone, stored)
+        assert ask(b"refresh")[1] == stored
 
 
 def test_mirror_outlives_the_owner_of_its_directory(tmp_path):

@@ -402,7 +402,9 @@ class AsyncDatabase:
         """
         return AsyncChanges(self.client, self.space, self.codec, start, from_version, prefix=prefix, initial=initial)
 
-    def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> AsyncMirror:
+    def mirror(
+        self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES, wait: Seconds | None = None
+    ) -> AsyncMirror:
         """
         Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
 
@@ -413,8 +415,11 @@ class AsyncDatabase:
                     ...
 
         If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
+
+        With ``wait``, opening takes at most so many seconds, and succeeds in an outage too. The mirror then loads in
+        the background. Until then, ``loaded`` is false, and reads raise `UnavailableError`.
         """
-        return AsyncMirror(self, start, prefix, max_bytes)
+        return AsyncMirror(self, start, prefix, max_bytes, wait)
 
     # --- transactions -------------------------------------------------------------------------------------------------
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from kvorum_client.subspace import Key, Subspace
 
 PAGE_PAIRS: Final = 1000
-PAGE_BYTES: Final = 8 * 1024 * 1024
-"""How much of the present values is read at once, judging by the page before."""
+PAGE_BYTES: Final = 2 * 1024 * 1024
+"""How much of the present values is asked for, judging by the page before. A node ends any page at 8 MiB."""
 
 
 class Change(NamedTuple):
@@ -51,14 +51,15 @@ class _Present:
     async def _read(self) -> tuple[list[WatchEvent], int | None]:
         """The next pairs as events. Only the last batch has their version; a pair is kept back for that batch."""
         while len(self._pairs) < 2 and self._begin < self._end:
+            fields: dict[str, object] = {"begin_key": self._begin, "end_key": self._end, "limit": self._limit}
             try:
-                page = await self._transaction.snapshot.get_range(self._begin, self._end, limit=self._limit)
+                reply = await self._transaction._read("snapshotGetRange", fields)  # noqa: SLF001 - one reply, not all
             except TransactionTooOldError as problem:
                 msg = f"the present values were taken too slowly: begin a new watch ({problem})"
                 raise HistoryGoneError(msg, code=problem.code, endpoint=problem.endpoint) from problem
-            self._pairs += page
-            self._begin = page[-1].key + b"\x00" if len(page) == self._limit else self._end
-            largest = max((len(key) + len(value) for key, value in page), default=1)
+            self._pairs += reply.key_values
+            self._begin = reply.next_key if reply.has_more else self._end
+            largest = max((len(key) + len(value) for key, value in reply.key_values), default=1)
             self._limit = min(PAGE_PAIRS, PAGE_BYTES // largest + 1)
         version = await self._transaction.get_read_version()
         events = [WatchEvent(version, "set", "", key, value) for key, value in self._pairs]

@@ -5,19 +5,21 @@ from __future__ import annotations
 import asyncio
 import copy
 import math
-import os
 import weakref
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
+from kvorum_client.database._aio.given import timeout_of
 from kvorum_client.database._aio.mirror_feed import Feed, Source
 from kvorum_client.database._aio.mirror_snapshot import MISSING, MirrorSnapshot
+from kvorum_client.errors import UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Generator, ItemsView, Iterator, KeysView, ValuesView
 
+    from kvorum_client.database._aio.given import Seconds
     from kvorum_client.subspace import Key
 
 MIRROR_BYTES: Final = 64 * 1024 * 1024
@@ -28,42 +30,38 @@ FORK_CHECK_S: Final = 0.001
 class BaseMirror(Mapping[Any, Any]):
     """The reads of both kinds of mirror."""
 
-    _is_closed = False
-
-    def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int) -> None:
+    def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int, wait: Seconds | None = None) -> None:
         if type(max_bytes) is not int or max_bytes <= 0:
             msg = f"max_bytes must be a positive integer, not {max_bytes!r}"
             raise ValueError(msg)
         begin, end = db.space.range(start, prefix=prefix)
         if start != () and prefix is None:
             begin = db.space.pack(start)
-        self._process, self._checked_at = os.getpid(), -math.inf
-        self._use(Feed(db, WatchRange(begin, end), max_bytes))
+        self._wait_s, self._checked_at = timeout_of(wait), -math.inf
+        self._feed = Feed(db, WatchRange(begin, end), max_bytes)
+        weakref.finalize(self, self._feed.close).atexit = False
 
-    def _use(self, feed: Feed) -> None:
-        self._feed = feed
-        weakref.finalize(self, feed.close).atexit = False
-
-    def _own_feed(self) -> Feed:
-        """The feed of this process. Call it on the event loop."""
-        if self._feed.process != os.getpid() and not self._feed.closed:
-            self._use(self._feed.forked())
-        return self._feed
-
-    def _after_fork(self) -> None:
+    def _resume(self) -> None:
+        """Have a feed that is adrift go on."""
         raise NotImplementedError
+
+    def _state(self) -> MirrorSnapshot | Exception:
+        if not 0 <= monotonic() - self._checked_at < FORK_CHECK_S:
+            if self._feed.is_adrift:
+                self._resume()
+            self._checked_at = monotonic()
+        return self._feed.state
 
     def snapshot(self) -> MirrorSnapshot:
         """Return an immutable view of the mirror, to read several keys at one version. Nothing is copied."""
-        if not 0 <= monotonic() - self._checked_at < FORK_CHECK_S:
-            if self._process != os.getpid():
-                self._after_fork()
-                self._process = os.getpid()
-            self._checked_at = monotonic()
-        state = self._feed.state
-        if isinstance(state, Exception):
+        if isinstance(state := self._state(), Exception):
             raise copy.copy(state)  # the traceback of one instance would grow with each read
         return state
+
+    @property
+    def loaded(self) -> bool:
+        """Whether the mirror has data. If not, reads raise an error that says why."""
+        return not isinstance(self._state(), Exception)
 
     @property
     def version(self) -> int:
@@ -73,9 +71,9 @@ class BaseMirror(Mapping[Any, Any]):
     @property
     def age(self) -> float:
         """The mirror's maximum staleness in seconds: it has every write that was acknowledged longer ago."""
-        self.snapshot()
-        feed = self._feed
-        return math.inf if feed.loop is None else feed.loop.time() - feed.refreshed_at
+        if type(self._state()) is not UnavailableError:  # that says "no data yet", and the age is infinite
+            self.snapshot()
+        return self._feed.age
 
     def get(self, key: Key, default: Any = None) -> Any:
         """Return the value of a key, or ``default`` if the key does not exist. A list or a dict is a copy."""
@@ -96,7 +94,7 @@ class BaseMirror(Mapping[Any, Any]):
         return len(self.snapshot())
 
     def __repr__(self) -> str:
-        state = self._feed.state  # not `snapshot`, which may raise, or wait after a fork
+        state = self._feed.state  # not `snapshot`, which may raise
         summary = state if isinstance(state, Exception) else f"version={state.version}, keys={len(state)}"
         return f"<{type(self).__name__}: {summary}>"
 
@@ -118,13 +116,10 @@ class BaseMirror(Mapping[Any, Any]):
 
     def close(self) -> None:
         """End the watch and free the memory. Later reads raise `ClientClosedError`."""
-        self._is_closed = True
         self._feed.close()
 
-    async def _refresh(self) -> None:
-        if self._feed.loop is not None and self._feed.loop.is_closed() and not self._is_closed:
-            self._use(self._feed.anew())
-        await self._own_feed().refresh()
+    async def _open(self) -> None:
+        await (self._feed.refresh() if self._wait_s is None else self._feed.open(self._wait_s))
 
 
 class AsyncMirror(BaseMirror):
@@ -140,7 +135,7 @@ class AsyncMirror(BaseMirror):
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
-        await self._refresh()
+        await self._open()
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -148,10 +143,14 @@ class AsyncMirror(BaseMirror):
 
     async def refresh(self) -> None:
         """Wait until the mirror has every write that was acknowledged before this call."""
-        await self._refresh()
+        await self._feed.refresh()
 
-    def _after_fork(self) -> None:
-        if self._feed.process != os.getpid() and asyncio._get_running_loop() is None:  # noqa: SLF001 - documented
-            msg = "after a fork, the first read of an async mirror must be on the child's event loop"
-            raise RuntimeError(msg)
-        self._own_feed()
+    def _resume(self) -> None:
+        """On the loop of the database, or else on the reader's. Without a loop, the snapshot only ages."""
+        (caller := self._feed.caller).check_process()
+        if caller.closed:
+            self._feed.close()
+        elif caller._loop is not None and not caller._loop.is_closed():  # noqa: SLF001 - of this package
+            caller._loop.call_soon_threadsafe(self._feed.resume)  # noqa: SLF001
+        elif asyncio._get_running_loop() is not None:  # noqa: SLF001 - documented
+            self._feed.resume()

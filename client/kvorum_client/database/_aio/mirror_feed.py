@@ -1,5 +1,5 @@
 """
-Keeps a mirror's snapshot current, on one event loop.
+Keeps a mirror's snapshot current, on one event loop at a time.
 
 A watch brings the changes. Its node may lag, so only a refresh, which asks the leader, says how old the snapshot is.
 """
@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._calls.watch import watch_request
 from kvorum_client.database._aio.changes import _Present
+from kvorum_client.database._aio.mirror_history import History
 from kvorum_client.database._aio.mirror_snapshot import MirrorSnapshot
 from kvorum_client.errors import (
     ClientClosedError,
@@ -24,11 +25,13 @@ from kvorum_client.errors import (
     ProtocolViolationError,
     TooLargeError,
     TransactionTooOldError,
+    UnavailableError,
 )
-from kvorum_idl._clock import steady
+from kvorum_idl._clock import monotonic, steady
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
+    from kvorum_client._calls.calls import Caller
     from kvorum_client.database._aio.codecs import Codec
     from kvorum_client.results import WatchRange
     from kvorum_client.subspace import Subspace
@@ -39,8 +42,8 @@ REFRESH_S_MAX: Final = 15.0
 RETRY_S_MAX: Final = 60.0
 """The longest pause of a mirror that is too large or forbidden."""
 
-_running: Final[set[Feed]] = set()
-"""In a forked child also the parent's feeds: collecting those would close the parent's connections."""
+_running: Final[set[object]] = set()
+"""In a forked child also the parent's tasks: collecting those would close the parent's connections."""
 
 
 class Source(Protocol):
@@ -56,61 +59,101 @@ class Feed:
 
     def __init__(self, db: Source, span: WatchRange, max_bytes: int) -> None:
         self._db, self._span, self._max_bytes = db, span, max_bytes
-        self.process = os.getpid()
+        self._process = os.getpid()
         self.loop: asyncio.AbstractEventLoop | None = None
         self.state: MirrorSnapshot | Exception = RuntimeError("the mirror is not loaded: use await or async with")
         """The snapshot, or the error that reads raise."""
-        self.refreshed_at = self._failed_at = -math.inf
+        self._history: History | None = None
+        self._refreshed_at = self._refreshed_really_at = self._failed_at = -math.inf
+        """The second is in real time: the clock of a loop may stop with the loop."""
         self._failure: KvorumError | None = None
+        self._outgrown_at = 0
+        """A version at which the keys did not fit."""
         self.closed = False
-        self._refreshing = asyncio.Lock()
-        self._due = asyncio.Event()
+        self._refreshing, self._due = asyncio.Lock(), asyncio.Event()
         self._keeper: asyncio.Task[None] | None = None
         self._watcher: asyncio.Task[None] | None = None
 
-    def anew(self) -> Feed:
-        """Close this feed, and give another for the same keys, which is not loaded."""
-        self.close()
-        return Feed(self._db, self._span, self._max_bytes)
+    @property
+    def caller(self) -> Caller:
+        """That of this process."""
+        return self._db.client._caller  # noqa: SLF001 - of this package
 
-    def forked(self) -> Feed:
-        """A running feed for a child process, which begins with the parent's snapshot."""
-        self._db.client._caller.check_process()  # noqa: SLF001 - of this package
-        feed = Feed(self._db, self._span, self._max_bytes)
-        feed.state, feed.refreshed_at = self.state, self.refreshed_at
-        feed._due.set()
-        feed.start()
-        return feed
+    @property
+    def is_adrift(self) -> bool:
+        """Whether its tasks have stayed behind, in a parent process or on a loop that has ended."""
+        has_ended = (keeper := self._keeper) is not None and (keeper.done() or keeper.get_loop().is_closed())
+        return not self.closed and (has_ended or self._process != os.getpid())
 
-    def start(self) -> None:
+    @property
+    def age(self) -> float:
+        """Seconds since the last refresh that succeeded began."""
+        if self.loop is None or self.is_adrift:
+            return monotonic() - self._refreshed_really_at
+        return self.loop.time() - self._refreshed_at
+
+    def resume(self) -> None:
+        """If it is adrift, go on from its snapshot on the running loop."""
+        if self.is_adrift:
+            self.caller.bind(loop := asyncio.get_running_loop())
+            if self._process != os.getpid():
+                _running.add((self._keeper, self._watcher))
+            else:
+                self._cancel()
+            self._refreshed_at, self.loop = loop.time() - self.age, loop
+            self._refreshing, self._due, self._failure = asyncio.Lock(), asyncio.Event(), None
+            self._process, self._keeper, self._watcher = os.getpid(), None, None
+            self._due.set()
+            self._start()
+
+    async def open(self, wait_s: float) -> None:
+        """Load in the background, and wait so long for that. An outage raises nothing."""
+        self.resume()
+        if isinstance(self.state, RuntimeError):
+            self.state = UnavailableError("the mirror has no data yet: check mirror.loaded, or call refresh")
+            self._due.set()
+            self._start()
+        try:
+            async with asyncio.timeout(wait_s):
+                await asyncio.sleep(0)  # the keeper goes first, so the timeout ends no load
+                await self.refresh()
+        except (TimeoutError, KvorumError) as problem:
+            if isinstance(problem, KvorumError) and not _is_outage(problem):
+                raise
+
+    def _start(self) -> None:
         """Refresh in the background from now on, outside the caller's trace."""
         if self._keeper is None:
-            self.loop = asyncio.get_running_loop()
+            self.loop = steady(asyncio.get_running_loop())
             self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
-            self._keeper.add_done_callback(lambda _: self.close())
+            self._keeper.add_done_callback(lambda task: None if task.cancelled() else self.close())
             _running.add(self)
 
     def close(self) -> None:
         """Any thread may call this, also the garbage collector's."""
         self.closed = True
-        self.state = ClientClosedError("the mirror, its database or its event loop is closed")
-        if self.process == os.getpid():
+        self.state = ClientClosedError("the mirror or its database is closed")
+        if self._process == os.getpid():
             _running.discard(self)
-            for task in filter(None, (self._keeper, self._watcher)):
-                with contextlib.suppress(RuntimeError):  # the loop is closed
-                    task.get_loop().call_soon_threadsafe(task.cancel)
+            self._cancel()
+
+    def _cancel(self) -> None:
+        for task in filter(None, (self._keeper, self._watcher)):
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                task.get_loop().call_soon_threadsafe(task.cancel)
 
     async def refresh(self) -> None:
         """Take in every write that was acknowledged before this call. Calls that wait together share the outcome."""
+        self.resume()
         clock = steady(asyncio.get_running_loop()).time
         called_at = clock()
         async with self._refreshing:
             self._must_be_open()
-            if self.refreshed_at > called_at:
+            if self._refreshed_at > called_at:
                 return
             if self._failure is not None and self._failed_at > called_at:
                 raise copy.copy(self._failure)
-            began = clock()
+            began = clock(), monotonic()
             try:
                 if not await self._catch_up():
                     await self._load()
@@ -118,9 +161,9 @@ class Feed:
                 self._failure, self._failed_at = copy.copy(problem), clock()
                 self._note(problem)
                 raise
-            self.refreshed_at = began
+            self._refreshed_at, self._refreshed_really_at = began
             self._due.clear()
-            self.start()
+            self._start()
             if (self._watcher is None or self._watcher.done()) and not isinstance(state := self.state, Exception):
                 self._watcher = asyncio.create_task(self._watch(state.version), context=contextvars.Context())
 
@@ -132,6 +175,7 @@ class Feed:
                 async with asyncio.timeout(wait_s):
                     await self._due.wait()
             try:
+                await self._must_be_worth_a_try()
                 await self.refresh()
             except ClientClosedError:
                 return
@@ -141,51 +185,77 @@ class Feed:
                     await asyncio.sleep(pause_s)
                     self._due.set()
                 else:  # if the program's own refresh succeeds meanwhile, the new watch ends this wait
-                    wait_s = self._db.client._caller.random.uniform(retry_s / 2, retry_s)  # noqa: SLF001
+                    wait_s = self.caller.random.uniform(retry_s / 2, retry_s)
                     retry_s = min(2 * retry_s, RETRY_S_MAX)
                     self._due.clear()
             else:
                 retry_s, wait_s = 1.0, REFRESH_S_MAX
                 await asyncio.sleep(PAUSE_S)  # a watch that fails at once must not make this loop spin
 
+    async def _must_be_worth_a_try(self) -> None:
+        """Keys that did not fit are loaded again only after one of them has changed."""
+        if isinstance(state := self.state, TooLargeError):
+            try:
+                reply = await self.caller.call("watch", watch_request([self._span], self._outgrown_at, 0, limit=1))
+                if reply.events or not await self._is_same_history():
+                    return
+            except KvorumError:
+                return
+            self._outgrown_at = max(reply.resume_version, self._outgrown_at)
+            raise copy.copy(state)
+
+    async def _is_same_history(self) -> bool:
+        """Ask this after a reply has come, and before its events are applied."""
+        return self._history is not None and await self._history.goes_on(self.caller, self._refreshed_at)
+
     async def _watch(self, version: int) -> None:
         try:
             async with self._db.client.watch(ranges=[self._span], from_version=version) as watch:
                 while True:
-                    self._advance(*await watch._read())  # noqa: SLF001 - of this package
-                    if asyncio.get_running_loop().time() - self.refreshed_at >= REFRESH_S:
+                    events, newest = await watch._read()  # noqa: SLF001 - of this package
+                    if not await self._is_same_history():
+                        break
+                    self._advance(events, newest)
+                    if asyncio.get_running_loop().time() - self._refreshed_at >= REFRESH_S:
                         self._due.set()
         except KvorumError as problem:
             self._note(problem)
-            self._due.set()
+        self._due.set()
 
     async def _catch_up(self) -> bool:
         """Fetch the changes up to the newest version. False if the keys must be loaded instead."""
-        client, before = self._db.client, self.state
-        if isinstance(before, Exception):
+        if isinstance(before := self.state, Exception):
             return False
-        newest = await client.get_read_version(consistency="read_index")
-        if newest < before.version:  # another cluster has taken the address
+        newest = await self._db.client.get_read_version(consistency="read_index")
+        if newest < before.version or not await self._is_same_history():
             return False
         with contextlib.suppress(TransactionTooOldError):
             while not isinstance(state := self.state, Exception):
                 if state.version >= newest:
                     return True
-                reply = await client._caller.call("watch", watch_request([self._span], state.version, 0))  # noqa: SLF001
+                reply = await self.caller.call("watch", watch_request([self._span], state.version, 0))
+                if not await self._is_same_history():
+                    break
                 self._advance(reply.events, reply.resume_version)
                 if reply.resume_version <= state.version:  # a follower that lags
                     await asyncio.sleep(PAUSE_S)
         return False
 
     async def _load(self) -> None:
-        """Read all keys. Readers keep the old snapshot until the new one is whole."""
+        """Read all keys, from one history. Readers keep the old snapshot until the new one is whole."""
         self._end_watch()
-        present = _Present(self._db.client, self._span.begin, self._span.end or b"")
-        snapshot, version = MirrorSnapshot(self._db.space, self._db.codec), None
-        while version is None:
-            events, version = await present._read()  # noqa: SLF001 - of this package
-            snapshot = self._after(snapshot, events, version)
-        self.state = snapshot
+        while True:
+            status = await self.caller.call("getStatus", {})
+            history, began = History(self.caller, status.cluster_id), asyncio.get_running_loop().time()
+            present = _Present(self._db.client, self._span.begin, self._span.end or b"")
+            snapshot, version = MirrorSnapshot(self._db.space, self._db.codec), None
+            while version is None:
+                events, version = await present._read()  # noqa: SLF001 - of this package
+                snapshot = self._after(snapshot, events, version)
+            if await history.goes_on(self.caller, began):
+                break
+        self._must_be_open()
+        self.state, self._history = snapshot, history
 
     def _advance(self, events: list[Any], version: int | None) -> None:
         if not isinstance(state := self.state, Exception):
@@ -194,6 +264,7 @@ class Feed:
     def _after(self, snapshot: MirrorSnapshot, events: list[Any], version: int | None) -> MirrorSnapshot:
         snapshot = snapshot._after(events, version or 0)  # noqa: SLF001 - of this package
         if snapshot._bytes > self._max_bytes:  # noqa: SLF001
+            self._outgrown_at = events[-1].version
             msg = f"the mirror needs more than max_bytes={self._max_bytes}: mirror fewer keys, or raise max_bytes"
             raise TooLargeError(msg)
         self._must_be_open()

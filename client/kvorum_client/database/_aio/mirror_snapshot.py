@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import marshal
+from bisect import bisect
 from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
 KEY_OVERHEAD_BYTES: Final = 200
 MISSING: Final = object()
 _MISSES_CACHED: Final = 1000
+_PAGE_KEYS_MAX: Final = 512
 _MARSHAL_DEPTH_MAX: Final = 1000
 """How deep `marshal` nests on every platform. A shorter JSON text cannot be deeper."""
 _IMMUTABLE: Final = frozenset({str, bytes, int, float, bool, type(None)})
@@ -31,10 +33,10 @@ class MirrorSnapshot(Mapping[Any, Any]):
         self.version = version
         """The version of the store that the snapshot shows."""
         self._space, self._codec = space, codec
-        self._base: dict[bytes, bytes] = {}
-        """Shared with later snapshots, so that a change need not copy all keys."""
-        self._recent: dict[bytes, bytes | None] = {}
-        """The changes since the base. None is a deleted key."""
+        self._pages: list[dict[bytes, bytes]] = [{}]
+        """Neighbouring keys. Later snapshots share the pages that they don't change."""
+        self._bounds: list[bytes] = []
+        """Where each page but the first begins."""
         self._count = self._bytes = 0
         self._cache: dict[bytes, tuple[Any, Callable[[], Any] | None]] = {}
 
@@ -59,7 +61,7 @@ class MirrorSnapshot(Mapping[Any, Any]):
         return self._stored(self._space.pack(key)) is not None
 
     def __iter__(self) -> Iterator[Any]:
-        return map(self._space.unpack, sorted(self._merged()))
+        return (self._space.unpack(key) for page in self._pages for key in sorted(page))
 
     def __len__(self) -> int:
         return self._count
@@ -90,44 +92,43 @@ class MirrorSnapshot(Mapping[Any, Any]):
         return entry
 
     def _stored(self, key: bytes) -> bytes | None:
-        return self._recent.get(key, self._base.get(key))
-
-    def _merged(self) -> dict[bytes, bytes]:
-        merged = self._base.copy()
-        for key, value in self._recent.items():
-            if value is None:
-                merged.pop(key, None)
-            else:
-                merged[key] = value
-        return merged
+        return self._pages[bisect(self._bounds, key)].get(key)
 
     def _after(self, events: Iterable[Any], version: int) -> MirrorSnapshot:
         """The snapshot that follows this one after a watch's events. Events that it has already are skipped."""
         new = MirrorSnapshot(self._space, self._codec, max(version, self.version))
-        new._base, new._recent, new._count, new._bytes = self._base, self._recent.copy(), self._count, self._bytes
+        new._pages, new._bounds, new._count, new._bytes = [*self._pages], [*self._bounds], self._count, self._bytes
+        copied: set[int] = set()
         for event in events:
             if event.version > self.version:
-                new._apply(event)
-        if new._recent == self._recent:
+                for key in new._between(event.key, event.value) if event.type == "clear" else (event.key,):
+                    new._put(key, event.value if event.type == "set" else None, copied)
+        if not copied:
             new._cache = self._cache
-        elif len(new._recent) ** 2 > len(new._base):  # balances the cost of copying the two dicts
-            new._base, new._recent = new._merged(), {}
         return new
 
-    def _apply(self, event: Any) -> None:
-        if event.type != "clear":
-            self._put(event.key, event.value if event.type == "set" else None)
-            return
-        for key in self._merged():
-            if event.key <= key and (not event.value or key < event.value):
-                self._put(key, None)
+    def _between(self, begin: bytes, end: bytes | None) -> list[bytes]:
+        pages = self._pages[bisect(self._bounds, begin) : bisect(self._bounds, end) + 1 if end else None]
+        return [key for page in pages for key in page if begin <= key and (not end or key < end)]
 
-    def _put(self, key: bytes, value: bytes | None) -> None:
-        for sign, stored in ((-1, self._stored(key)), (1, value)):
+    def _put(self, key: bytes, value: bytes | None, copied: set[int]) -> None:
+        """``copied`` has the ids of the pages that no earlier snapshot shares."""
+        index = bisect(self._bounds, key)
+        if id(page := self._pages[index]) not in copied:
+            page = self._pages[index] = page.copy()
+            copied.add(id(page))
+        for sign, stored in ((-1, page.pop(key, None)), (1, value)):
             if stored is not None:
                 self._count += sign
                 self._bytes += sign * (len(key) + len(stored) + KEY_OVERHEAD_BYTES)
-        self._recent[key] = value
+        if value is not None:
+            page[key] = value
+        if len(page) > _PAGE_KEYS_MAX:
+            upper = sorted(page)[len(page) // 2 :]
+            self._pages.insert(index + 1, {each: page.pop(each) for each in upper})
+            self._bounds.insert(index, upper[0])
+        elif not page and index:
+            del self._pages[index], self._bounds[index - 1]
 
 
 def _is_flat(value: Any) -> bool:

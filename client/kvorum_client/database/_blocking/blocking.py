@@ -340,16 +340,21 @@ class Database:
 
         return Changes(self._thread.call(begun()), self._thread)
 
-    def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> Mirror:
+    def mirror(
+        self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES, wait: Seconds | None = None
+    ) -> Mirror:
         """
         Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
 
         ``mirror("user")`` holds the key ``("user", 1)``. For strings such as ``"user:1"``, pass ``prefix="user:"``.
 
         If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
+
+        With ``wait``, opening takes at most so many seconds, and succeeds in an outage too. The mirror then loads in
+        the background. Until then, ``loaded`` is false, and reads raise `UnavailableError`.
         """
-        mirror = Mirror(self.db, start, prefix, max_bytes)
-        mirror.refresh()
+        mirror = Mirror(self.db, start, prefix, max_bytes, wait)
+        loop_thread().call(mirror._open())  # noqa: SLF001 - of this package
         return mirror
 
     # --- transactions -------------------------------------------------------------------------------------------------

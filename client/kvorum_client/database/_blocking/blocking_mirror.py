@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Self
+from typing import Final, Self
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database._aio.mirror import BaseMirror
+from kvorum_client.database._aio.mirror_feed import REFRESH_S_MAX
 from kvorum_client.database._blocking.loop_thread import loop_thread
 from kvorum_client.errors import KvorumError
+
+FORK_WAIT_S: Final = 0.25
+"""A fork may be hours ago. So long may the first read of a child wait, if its data is older than a mirror gets."""
 
 
 class Mirror(BaseMirror):
@@ -25,11 +29,15 @@ class Mirror(BaseMirror):
 
     def refresh(self) -> None:
         """Wait until the mirror has every write that was acknowledged before this call."""
-        loop_thread().call(self._refresh())
+        loop_thread().call(self._feed.refresh())
 
-    def _after_fork(self) -> None:
-        """The fork may be hours ago, so the child's first read waits. In an outage it gets the parent's snapshot."""
+    def _resume(self) -> None:
+        thread = loop_thread()
+        self._feed.caller.check_process()
+        if self._feed.age <= REFRESH_S_MAX or thread.is_current:
+            thread.loop.call_soon_threadsafe(self._feed.resume)
+            return
         try:
-            self.refresh()
-        except KvorumError as problem:
+            thread.call(self._feed.open(FORK_WAIT_S))
+        except KvorumError as problem:  # the read raises it
             pass_on(problem)

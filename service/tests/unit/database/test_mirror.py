@@ -15,8 +15,26 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from tests.support.waiting import until
+from kvorum_client._transactions.transaction import Transaction
+from kvorum_client.database._aio import mirror_snapshot
+from kvorum_client.results import WatchEvent
+from tests.support.waiting import eventually, until
 from tests.unit.database.simulation import simulated
+
+
+@pytest.fixture
+def pages(monkeypatch):
+    """The bytes of each page of pairs that a transaction has read."""
+    sizes, read = [], Transaction._read
+
+    async def counted(self, method, *arguments):
+        reply = await read(self, method, *arguments)
+        if method == "snapshotGetRange":
+            sizes.append(sum(len(pair.value) for pair in reply.key_values))
+        return reply
+
+    monkeypatch.setattr(Transaction, "_read", counted)
+    return sizes
 
 
 async def write_something(db, chance):
@@ -65,13 +83,54 @@ async def stored_at(db, version):
     return [(db.space.unpack(key), db.codec.decode(value)) for key, value in pairs]
 
 
+async def copy_volumes(site):
+    site.stop()
+    copies = {node: site.world.disk(node).copy() for node in site.world.node_ids}
+    await site.start()
+    return copies
+
+
+async def revert_volumes(site, copies):
+    """Committed entries vanish, so the world's own checks must end."""
+    world = site.world
+    site.stop()
+    for node, copied in copies.items():
+        world.restore(node, copied)
+    world.violated = lambda *_: None
+    world._inspectors.clear()
+    await site.start()
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @simulated
 async def test_mirror_shows_the_store_at_its_version_and_is_no_older_than_it_says(site, seed):
-    """The snapshots are compared at the end, so a later change to one of them shows too."""
-    chance, db, now = random.Random(seed), site.connect("writer"), site.world.now
+    """Through faults, and then through a revert of all volumes, after which others write past its version."""
+    chance, db = random.Random(seed), site.connect("writer")
     mirror = await site.connect("reader").mirror("m")
+    copies = await copy_volumes(site)
+    await follow_through_trouble(site, db, mirror, chance)
+
+    site.cut("reader")
+    await revert_volumes(site, copies)
+    undone = dict(mirror.snapshot())
+    while await db.client.get_read_version() <= mirror.version + 5:
+        await write_something(db, chance)
+    site.cut("reader", "heal")
+    seen = {}
+    for _ in range(400):
+        if mirror != undone:
+            seen[mirror.version] = list(mirror.items())
+        await asyncio.sleep(0.05)
+
+    assert seen
+    for version, items in seen.items():
+        assert items == await stored_at(db, version)
+
+
+async def follow_through_trouble(site, db, mirror, chance):
+    """The snapshots are compared at the end, so a later change to one of them shows too."""
+    now = site.world.now
     trouble = asyncio.create_task(make_trouble(site, chance))
     acknowledged, snapshots = [], {}
 
@@ -99,6 +158,87 @@ async def test_mirror_shows_the_store_at_its_version_and_is_no_older_than_it_say
         assert len(snapshot) == len(seen)
     await db.set(("m", "last"), 1)
     await site.until(lambda: ("m", "last") in mirror, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("notices", ["watch", "refresh"])
+@simulated
+async def test_reverted_volumes_are_noticed_before_any_change_is_applied(site, notices):
+    """The new history has the same terms, and the same last write at the mirror's version."""
+    db = site.connect("writer")
+    copies = await copy_volumes(site)
+    await db.set("undone", 1)
+    await db.set("same", 1)
+    mirror = await site.connect("reader").mirror()
+
+    site.cut("reader")
+    await revert_volumes(site, copies)
+    for _ in range(5):
+        await db.set("same", 1)
+    await db.set("new", 1)
+    site.cut("reader", "heal")
+    await (mirror.refresh() if notices == "refresh" else site.until(lambda: "new" in mirror, 20))
+
+    assert mirror == {"same": 1, "new": 1}
+
+
+@pytest.mark.slow
+@simulated
+async def test_nodes_that_restart_in_turn_cause_no_load(site, pages):
+    """Each is the leader when it stops."""
+    db, world = site.connect("writer"), site.world
+    await asyncio.sleep(2)
+    mirror = await site.connect("reader").mirror()
+    pages.clear()
+
+    for number in range(6):
+        world.crash(node := world.leader().node_id)
+        await db.set("k", number)
+        world.start(node)
+        await site.until(lambda number=number: mirror.get("k") == number, 20)
+        await asyncio.sleep(6)
+
+    assert pages == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("wait", [0, 2, 100])
+@simulated
+async def test_mirror_opens_in_an_outage_and_catches_up(site, wait):
+    """Until then, not even a default passes for data. Without an outage, it waits for the keys."""
+    await site.connect("writer").set("k", 1)
+    db, began = site.connect("reader"), site.world.now()
+    site.cut("reader")
+    mirror = await db.mirror(wait=wait)
+
+    assert site.world.now() - began <= wait + 0.01
+    await asyncio.sleep(20)
+    assert (mirror.loaded, mirror.age) == (False, float("inf"))
+    with pytest.raises(kvorum.UnavailableError, match="no data yet"):
+        mirror.get("k", 0)
+
+    site.cut("reader", "heal")
+    await site.until(lambda: mirror.loaded, 20)
+    assert mirror == await db.mirror(wait=5) == {"k": 1}
+    with pytest.raises(kvorum.TooLargeError):
+        await db.mirror(wait=5, max_bytes=1)
+
+
+@pytest.mark.slow
+@simulated
+async def test_keys_that_did_not_fit_are_loaded_again_only_after_a_change(site, pages):
+    """Writes to other keys don't count."""
+    db = site.connect("program")
+    mirror = await db.mirror("m", max_bytes=1000)
+    pages.clear()
+    await db.set("m", "x" * 1000)
+    for number in range(4):
+        await asyncio.sleep(10)
+        await db.set("other", number)
+
+    assert (mirror.loaded, pages) == (False, [])
+    await db.set("m", "x")
+    await site.until(lambda: mirror.loaded, 61)
 
 
 @pytest.mark.slow
@@ -155,6 +295,7 @@ async def test_mirror_that_a_refresh_has_brought_back_refreshes_itself_again(sit
     await db.set("a", "x" * 1000)
     await asyncio.sleep(32)
     failed_at = mirror._feed._failed_at
+    await db.set("a", "y" * 1000)
     await site.until(lambda: mirror._feed._failed_at > failed_at, 61)
 
     await db.delete("a")
@@ -259,6 +400,86 @@ def test_large_clear_deletes_exactly_its_range(db):
     assert list(mirror.values()) == [0, -1, 1499]
     assert isinstance(before, kvorum.MirrorSnapshot)
     assert list(before.values()) == [*range(1500)]
+
+
+@pytest.mark.slow
+def test_small_values_before_large_ones_make_no_large_page(db, pages):
+    """Neither a refusal nor the first changes of a watch read all values."""
+    raw = db.with_codec("bytes")
+    raw.set_many({("a", number): b"on" for number in range(20)})
+    for number in range(30):
+        raw.set(("b", number), bytes(2**20))
+
+    with pytest.raises(kvorum.TooLargeError):
+        raw.mirror(max_bytes=2**20)
+    assert 2**20 < sum(pages) < 10 * 2**20
+    pages.clear()
+    with raw.watch(initial=True) as changes:
+        assert [next(changes).key for _ in range(21)][-1] == ("b", 0)
+        assert sum(pages) < 10 * 2**20
+        assert [next(changes).key for _ in range(29)][-1] == ("b", 29)
+
+
+def test_snapshots_follow_a_dict_through_sets_deletes_and_clears(db, monkeypatch):
+    """With tiny pages, which split and vanish. Earlier snapshots stay as they were."""
+    monkeypatch.setattr(mirror_snapshot, "_PAGE_KEYS_MAX", 3)
+    chance, pack, model = random.Random(1), db.db.space.pack, {}
+    snapshot, kept = kvorum.MirrorSnapshot(db.db.space, db.db.codec), []
+    for version in range(1, 150):
+        events = []
+        for kind in chance.choices(["set", "delete", "clear"], [12, 2, 1], k=6):
+            key, end = chance.randrange(40), chance.choice([None, *range(40)])
+            if kind == "set":
+                model[key], value = version, b"%d" % version
+            else:
+                gone = [key] if kind == "delete" else range(key, 40 if end is None else end)
+                model = {each: model[each] for each in model.keys() - gone}
+                value = None if kind == "delete" else b"" if end is None else pack(end)
+            events.append(WatchEvent(version, kind, "", pack(key), value))
+        snapshot = snapshot._after(events, version)
+        kept.append((snapshot, sorted(model.items())))
+
+    for snapshot, items in kept:
+        assert (list(snapshot.items()), len(snapshot)) == (items, len(items))
+
+
+def test_clear_looks_only_at_its_neighbours(db):
+    """Its bounds count the comparisons. The other pages are not copied."""
+    compared, pack = [], db.db.space.pack
+
+    class Bound(bytes):
+        def __le__(self, other):
+            compared.append(other)
+            return bytes(self) <= other
+
+    events = [WatchEvent(1, "set", "", pack(number), b"1") for number in range(10_000)]
+    before = kvorum.MirrorSnapshot(db.db.space, db.db.codec)._after(events, 1)
+    after = before._after([WatchEvent(2, "clear", "", Bound(pack(5000)), pack(5010))], 2)
+
+    assert len(after) == 9990
+    assert 10 <= len(compared) < 1100
+    assert len({*map(id, after._pages)} - {*map(id, before._pages)}) <= 2
+
+
+@pytest.mark.slow
+def test_async_mirror_goes_on_on_the_next_loop():
+    """It needs no second await. Between the loops it ages, and it ends with its database."""
+    db = kvorum.connect_async("memory:?timeout=60")
+    mirror = db.mirror()
+
+    async def follow(number):
+        if not number:
+            await mirror
+        await db.set("k", number)
+        await eventually(lambda: mirror.get("k") == number)
+
+    for number in range(3):
+        asyncio.run(follow(number))
+        age = mirror.age
+        until(lambda age=age: mirror.age > age)
+        assert mirror["k"] == number
+    asyncio.run(db.close())
+    until(lambda: not mirror.loaded)
 
 
 @pytest.mark.slow
