@@ -1,13 +1,16 @@
 """
-Stores in lasting use: three nodes of kvorum, then three of etcd, with the same short retention.
+Stores in lasting use: three nodes of kvorum and three of etcd take turns, with the same short retention.
 
   light  --gb of 1 KB values were just loaded; a Python program makes 40 calls a second, half of them overwrites
   paced  --rate overwrites a second of --space values of 256 bytes, over 64 connections
   peak   the same, as fast as they go
   queue  --jobs of 4 KB a second pass through a kvorum.Queue; without etcd
 
-Figures are means over the windows that begin after the first retention. CPU time and disk writes are an average node's;
-the writes are a third of all that the machine's disks took, so the data must lie on a disk.
+Every write to kvorum has a request id, as those of Python programs have. Each connection is a client of its own.
+
+In each round, both stores run on a fresh cluster. A ratio is the median of the rounds' ratios, with their range.
+A run's figures are means over the windows that begin after the first retention. CPU time and disk writes are an average
+node's; the writes are a third of all that the machine's disks took, so the data must lie on a disk.
 """
 
 import argparse
@@ -21,6 +24,7 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
+from functools import partial
 from pathlib import Path
 from threading import Event
 from typing import Final
@@ -28,7 +32,7 @@ from typing import Final
 import kvorum
 from bench import operations, sampling
 from bench.clusters import BenchError, Etcd, Kvorum
-from bench.runner import Harness, Parser, Result
+from bench.runner import Harness, Parser, Result, alternate
 from bench.steady_verdicts import Run, judge, summary
 from kvorum.admin.client import AdminClient, AdminError
 from kvorum.testing import Process, stop_all, wait_for
@@ -100,7 +104,7 @@ def overwrites(harness: Harness, cluster: Kvorum | Etcd, rate: int) -> Iterator[
     options = harness.options
     cluster.fill(range(options.space), lambda number: (b"key-%012d" % number, os.urandom(256)), BATCH)
     windows = harness.generator.windows(
-        cluster, [cluster.leader], "--work", "put", "--connections", "64", "--space", str(options.space),
+        cluster, [cluster.leader], "--work", "put-once", "--connections", "64", "--space", str(options.space),
         "--value-bytes", "256", "--random-values", "--warmup", "0", "--rate", str(rate),
         seconds=options.windows * options.window, window=options.window,
     )  # fmt: skip
@@ -174,7 +178,7 @@ def measure(harness: Harness, cluster: Kvorum | Etcd, scenario: str) -> None:
     }[scenario]
     run: Run = {"scenario": scenario, "store": cluster.name, "size": size, "rate": rate, "windows": []}
     run |= {"retention": options.retention, "window_s": options.window}
-    harness.figures["runs"].append(run)
+    (runs := harness.figures["runs"]).append(run)
     with ExitStack() as stack:
         windows = stack.enter_context(load)
         run["fill_s"] = time.monotonic() - began
@@ -185,14 +189,32 @@ def measure(harness: Harness, cluster: Kvorum | Etcd, scenario: str) -> None:
             run["windows"].append(window)
             print(sampling.line(f"{number * options.window:g} s", window), flush=True)
         run["peak_mib"] = sampling.take_peak_mib(cluster)
-    if ours and scenario == "light" and options.operations:
+    is_last = sum(each["store"] == "kvorum" and each["scenario"] == scenario for each in runs) == options.rounds
+    if ours and scenario == "light" and options.operations and is_last:
         operations.measure(harness, cluster)
+
+
+def take_turn(harness: Harness, store: str, scenario: str) -> None:
+    """Measure on a fresh cluster, and delete it."""
+    options = harness.options
+    if store == "kvorum":
+        cluster = Kvorum(harness.folder, f"[mvcc]\nretention_seconds = {options.retention}\n")
+    else:
+        flags = [f"--auto-compaction-retention={options.retention}s", f"--max-txn-ops={BATCH}"]
+        flags.append(f"--quota-backend-bytes={int((8 + 2 * options.gb) * 1e9)}")
+        cluster = Etcd(harness.folder, options.etcd, flags=flags)
+        harness.figures["etcd"] = cluster.version()
+    os.sync()  # what was written before must not count for this store
+    with cluster:
+        measure(harness, cluster, scenario)
+    shutil.rmtree(cluster.folder)
 
 
 def add_options(parser: Parser) -> None:
     """The scenarios, their sizes, and the runs to compare with."""
     add = parser.add_argument
     add("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS, metavar="SCENARIO", help="default: all")
+    parser.number("--rounds", 3, "runs of each store in each scenario")
     parser.number("--retention", 30, "seconds of history, on both stores")
     parser.number("--window", 30.0, "seconds")
     parser.number("--windows", 4)
@@ -209,25 +231,18 @@ def add_options(parser: Parser) -> None:
 
 def run(harness: Harness) -> None:
     """Measure each scenario on fresh clusters, and judge."""
-    options, folder = harness.options, harness.folder
+    options = harness.options
     if (options.windows - 1) * options.window < options.retention:
         raise BenchError("no window begins after the first retention: give more --windows")
     if options.etcd and "light" in options.only and importlib.util.find_spec("etcd3") is None:
         raise BenchError(f"etcd needs its client: {sys.executable} -m pip install etcd3 'protobuf<3.21'")
     earlier = [each for path in options.compare for each in harness.earlier(path)["figures"]["runs"]]
     harness.figures["runs"] = []
-    flags = [f"--auto-compaction-retention={options.retention}s", f"--max-txn-ops={BATCH}"]
-    flags.append(f"--quota-backend-bytes={int((8 + 2 * options.gb) * 1e9)}")
     for scenario in options.only:
-        clusters = [] if options.no_kvorum else [Kvorum(folder, f"[mvcc]\nretention_seconds = {options.retention}\n")]
+        stores = [] if options.no_kvorum else ["kvorum"]
         if options.etcd and scenario != "queue":
-            clusters.append(etcd := Etcd(folder, options.etcd, flags=flags))
-            harness.figures["etcd"] = etcd.version()
-        for cluster in clusters:
-            os.sync()  # what was written before must not count for this store
-            with cluster:
-                measure(harness, cluster, scenario)
-            shutil.rmtree(cluster.folder)
+            stores.append("etcd")
+        alternate({store: partial(take_turn, harness, store, scenario) for store in stores}, options.rounds)
     harness.verdicts += judge(harness.figures["runs"] or earlier, earlier, harness.ratio)
 
 

@@ -10,7 +10,10 @@ from bench.verdicts import MIB, Verdict, at_least, at_most, steady
 
 Run = dict[str, Any]
 """One scenario on one store: its conditions, its windows, and what was seen at its end."""
+Criteria = Sequence[tuple[Callable[[str, float, float], Verdict], str, float]]
+Ratio = Callable[[str, list[float], list[float]], float]
 
+CONDITIONS: Final = ("scenario", "size", "rate", "retention", "window_s")
 FIGURES: Final = {"rate_per_s": "writes/s", "p99_ms": "p99 in ms", "cpu_percent": "CPU %", "written_mb_s": "disk MB/s"}
 BESIDE_ETCD: Final = {
     "light": ((at_most, "written_mb_s", 1.0), (at_most, "p99_ms", 1.0)),
@@ -33,39 +36,54 @@ def summary(run: Run) -> Window:
     } | {"max_ms": max(columns["max_ms"])}
 
 
-def _alike(one: Run, other: Run, *more: str) -> bool:
-    return all(one[name] == other[name] for name in ("scenario", "rate", "retention", "window_s", *more))
+def _conditions(run: Run) -> tuple[object, ...]:
+    return tuple(run[name] for name in CONDITIONS)
 
 
-def judge(
-    runs: Sequence[Run], earlier: Sequence[Run], ratio: Callable[[str, list[float], list[float]], float]
+def _rounds(store: str, like: Run, *sources: Sequence[Run]) -> list[Run]:
+    """The runs of a store under the same conditions, from the first source that has any."""
+    wanted = store, _conditions(like)
+    found = ([run for run in runs if (run["store"], _conditions(run)) == wanted] for runs in sources)
+    return next(filter(None, found), [])
+
+
+def _compare(
+    name: str, beside: str, ours: list[Run], others: list[Run], criteria: Criteria, ratio: Ratio
 ) -> Iterator[Verdict]:
+    """Round by round, for as many rounds as both sides have."""
+    for criterion, figure, limit in criteria:
+        title = f"{name}: {FIGURES[figure]}, {beside}"
+        own, theirs = ([summary(run)[figure] for run in runs[: min(len(ours), len(others))]] for runs in (ours, others))
+        if all(theirs):
+            yield criterion(title, ratio(title, own, theirs), limit)
+        else:
+            yield Verdict(title, ok=False, reason="nothing was counted; does the data lie on a disk?")
+
+
+def _keeps_up(name: str, ours: list[Run], ratio: Ratio) -> Iterator[Verdict]:
+    rates = [window["rate_per_s"] for run in ours for window in after(run["windows"], run["retention"])]
+    held = steady(rates, ours[0]["rate"])
+    yield held._replace(criterion=f"{name}: {held.criterion}")
+    title = f"{name}: MiB of the store at its largest / compacted, with its history"
+    largest, compacted = ([run.get(size, 0) / MIB for run in ours] for size in ("largest_bytes", "compacted_bytes"))
+    yield at_most(title, ratio(title, largest, compacted) if all(compacted) else math.inf, SPACE_MAX)
+
+
+def judge(runs: Sequence[Run], earlier: Sequence[Run], ratio: Ratio) -> Iterator[Verdict]:
     """The verdicts for these runs. Earlier ones under the same conditions stand in for those that they lack."""
-    pool = [*runs, *earlier]
-
-    def first(store: str, like: Run) -> Run | None:
-        return next((run for run in pool if run["store"] == store and _alike(run, like, "size")), None)
-
-    for ours in [each for each in pool if any(each is first("kvorum", run) for run in runs)]:
-        scenario = ours["scenario"]
-        name = f"light at {ours['size']:g} GB" if scenario == "light" else scenario
-        others = [("kvorum / etcd", etcd, BESIDE_ETCD[scenario])] if (etcd := first("etcd", ours)) else []
-        if not etcd and BESIDE_ETCD[scenario]:
+    for like in {_conditions(run): run for run in runs}.values():
+        if not (ours := _rounds("kvorum", like, runs, earlier)):
+            continue
+        scenario = like["scenario"]
+        name = f"light at {like['size']:g} GB" if scenario == "light" else scenario
+        if etcd := _rounds("etcd", like, runs, earlier):
+            yield from _compare(name, "kvorum / etcd", ours, etcd, BESIDE_ETCD[scenario], ratio)
+        elif BESIDE_ETCD[scenario]:
             print(f"{name}: not compared with etcd, of which there is no run under the same conditions")
         if scenario == "light":
-            yield at_most(f"{name}: peak MiB of a node", ours["peak_mib"], MEMORY_MIB_MAX)
-            smaller = (run for run in pool if _alike(run, ours, "store") and run["size"] < ours["size"])
-            others += [(f"against {run['size']:g} GB", run, BESIDE_SMALLER) for run in smaller]
-        for beside, other, criteria in others:
-            for criterion, figure, limit in criteria:
-                title, own, theirs = f"{name}: {FIGURES[figure]}, {beside}", summary(ours), summary(other)
-                if theirs[figure]:
-                    yield criterion(title, ratio(title, [own[figure]], [theirs[figure]]), limit)
-                else:
-                    yield Verdict(title, ok=False, reason="nothing was counted; does the data lie on a disk?")
+            yield at_most(f"{name}: peak MiB of a node", max(run["peak_mib"] for run in ours), MEMORY_MIB_MAX)
+            for size in sorted({run["size"] for run in (*runs, *earlier) if run["size"] < like["size"]}):
+                if smaller := _rounds("kvorum", like | {"size": size}, runs, earlier):
+                    yield from _compare(name, f"against {size:g} GB", ours, smaller, BESIDE_SMALLER, ratio)
         if scenario in ("paced", "queue"):
-            held = steady([each["rate_per_s"] for each in after(ours["windows"], ours["retention"])], ours["rate"])
-            yield held._replace(criterion=f"{name}: {held.criterion}")
-            title = f"{name}: MiB of the store at its largest / compacted, with its history"
-            largest, compacted = ours["largest_bytes"] / MIB, ours.get("compacted_bytes", 0) / MIB
-            yield at_most(title, ratio(title, [largest], [compacted]) if compacted else math.inf, SPACE_MAX)
+            yield from _keeps_up(name, ours, ratio)

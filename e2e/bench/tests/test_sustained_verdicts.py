@@ -68,6 +68,15 @@ def test_one_stalled_window_counts():
     assert len(_failed([ours, _run("light", "etcd")])) == 1
 
 
+@pytest.mark.parametrize(("rates", "failed"), [((3000, 2000, 8000), 0), ((9000, 1900, 7900), 1)])
+def test_rounds_are_judged_by_the_median_of_their_ratios(rates, failed):
+    """Neither the first round decides, nor the quotient of the medians."""
+    ours = [_run("peak", rate_per_s=rate) for rate in rates]
+    etcd = [_run("peak", "etcd", rate_per_s=rate) for rate in (2000, 1000, 4000)]
+
+    assert len(_failed([*ours, *etcd])) == len(_failed(ours, etcd)) == failed
+
+
 def test_a_large_store_is_compared_with_a_smaller_one_and_not_with_its_etcd():
     """Ten times the data may cost half as much again."""
     small = [_run("light"), _run("light", "etcd")]
