@@ -118,3 +118,12 @@ def test_node_does_not_retry_a_request_that_thrift_cannot_encode(start):
     with pytest.raises(RuntimeError, match="^BAD_REQUEST"):
         program("call", text="get", value={"key": 42})
     assert program("get", "missing") is None
+
+
+def test_a_watch_delivers_the_largest_commit(start, db, language):
+    """Its reply of 9 MB arrives in hundreds of pieces."""
+    watcher = start(language)
+    watcher.send("watch", number=watcher("version"))
+    db.run(lambda transaction: [transaction.set(("users", number), "x" * 900) for number in range(10_000)])
+
+    assert [watcher.receive()[1][-1] for _ in range(10_000)] == list(range(10_000))

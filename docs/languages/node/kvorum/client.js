@@ -5,7 +5,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const thrift = require("thrift");
 const service = require("../gen-nodejs/TransactionalKV");
 
-const SILENCE_MS = 3000; // after this time without a reply, a call tries the next address
+const SILENCE_MS = 3000; // after this time without a byte of the reply, a call tries the next address
 const CALLS_MAX = 16; // further reads and writes wait; watches and renewals don't count
 const TRANSIENT = ["UNAVAILABLE", "TIMEOUT", "INTERNAL", "OVERLOADED", "NOT_LEADER", "STALE", "FUTURE_VERSION"];
 // The codes of an attempt that has changed nothing. A later release may add other codes.
@@ -27,6 +27,32 @@ class Refusal extends Error {
 class UnknownOutcome extends Error {}
 
 /**
+ * Thrift's buffered transport parses a reply from its start for each piece that arrives, which is too slow for a large
+ * commit. This one gathers pieces for four times as long as the last parsing took, and reports each piece.
+ */
+function gatheringTransport(onPiece) {
+  return class extends thrift.TBufferedTransport {
+    static receiver(...args) {
+      const parse = super.receiver(...args);
+      const pieces = [];
+      let parseAt = 0;
+      function parsePieces() {
+        const began = performance.now();
+        parse(Buffer.concat(pieces.splice(0)));
+        parseAt = performance.now() + 4 * (performance.now() - began);
+      }
+      return (piece) => {
+        onPiece();
+        if (pieces.push(piece) > 1) return; // the timer is set
+        const waitMs = Math.min(parseAt - performance.now(), SILENCE_MS / 2);
+        if (waitMs < 1) parsePieces();
+        else setTimeout(parsePieces, waitMs);
+      };
+    }
+  };
+}
+
+/**
  * A session makes one call at a time, under a client id of its own.
  * So other writes cannot push the outcome of a retried write out of the cluster's memory.
  */
@@ -36,8 +62,9 @@ class Session {
   async connect({ hostname, port }, { tls, tokenFile }, limits) {
     this.disconnect();
     const token = readFileSync(tokenFile, "utf8").trim();
+    const transport = gatheringTransport(() => this.restartTimer?.());
     // Thrift's default for secureProtocol rules out TLS 1.3, which kvorum requires.
-    const options = { ...tls, secureProtocol: "TLS_method" };
+    const options = { ...tls, transport, secureProtocol: "TLS_method" };
     const connection = thrift.createSSLConnection(hostname.replace(/[[\]]/g, ""), Number(port), options);
     // Thrift never settles the calls of a broken connection.
     const broken = (error) => this.connection === connection && this.disconnect(error);
@@ -54,7 +81,12 @@ class Session {
   async attempt(send, { deadline, waitMs, signal }) {
     signal?.throwIfAborted();
     const giveUp = () => this.disconnect(new Error("no reply from the node"));
-    const timer = setTimeout(giveUp, Math.max(0, Math.min(waitMs + SILENCE_MS, deadline - performance.now())));
+    let timer;
+    this.restartTimer = () => {
+      clearTimeout(timer);
+      timer = setTimeout(giveUp, Math.max(0, Math.min(waitMs + SILENCE_MS, deadline - performance.now())));
+    };
+    this.restartTimer();
     signal?.addEventListener("abort", giveUp);
     try {
       const reply = await new Promise((resolve, reject) => {
@@ -65,6 +97,7 @@ class Session {
       if (reply.error_code) throw new Refusal(reply.error_code, reply.error);
       return reply;
     } finally {
+      this.restartTimer = null;
       clearTimeout(timer);
       signal?.removeEventListener("abort", giveUp);
     }
