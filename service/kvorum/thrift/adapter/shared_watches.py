@@ -132,7 +132,7 @@ class SharedWatches:
             self.is_gone = True
             self._sweep(_SharedCall.drop)
 
-    def _sweep(self, act: Callable[[_SharedCall], None]) -> None:
+    def _sweep(self, act: Callable[[_SharedCall], object]) -> None:
         if calls := self.calls:
             self._edge.watchers.sweep(act(calls[watch_id]) for watch_id in remaining(calls))
 

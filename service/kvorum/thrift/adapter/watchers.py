@@ -8,6 +8,7 @@ when something in their ranges has changed. While nobody waits, applying a write
 from __future__ import annotations
 
 import math
+from operator import methodcaller
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
 from kvorum.core.errors import ErrorCode, Refusal
@@ -230,7 +231,7 @@ class Watchers:
 
     def _ring(self, tick: int) -> None:
         if (due := self._due.pop(tick, None)) is not None:
-            self.sweep(call.resume() for call in remaining(due.calls))
+            self.sweep(map(methodcaller("resume"), remaining(due.calls)))
 
     def sweep(self, work: Iterator[object]) -> None:
         """Draw all items of this iterator, in slices."""
