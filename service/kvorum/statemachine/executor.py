@@ -15,6 +15,7 @@ from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, en
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
 from kvorum.core.operations import AccessChange, MutationKind
+from kvorum.core.steps import finished
 from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
 from kvorum.statemachine.expiry import overdue
 from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
@@ -122,7 +123,7 @@ class KvStoreExecutor:
         self.entry_time_ms = 0
         """Time of the newest entry applied by this process; 0 before the first."""
 
-    def _attach(self, engine: StorageEngine) -> None:
+    def _attach(self, engine: StorageEngine, sessions: Sessions | None = None) -> None:
         """Everything that is read from an engine once and then kept in memory."""
         self._state = _open(engine)
         self.cluster_version = _cluster_version(engine)
@@ -132,7 +133,7 @@ class KvStoreExecutor:
         """Entries that are not committed yet, and the rest of their work."""
         self._read_row = engine.get
         self._families = FamilyCatalogue.load(engine)
-        self._sessions = Sessions(engine, self._journal_bounds)
+        self._sessions = finished(self.sessions_in(engine).read()) if sessions is None else sessions
         self.lifetimes = Lifetimes(engine, self._state.applied_index)
         """Leases, and keys with a deadline."""
         self.applied_index: Index = self._state.applied_index
@@ -167,7 +168,11 @@ class KvStoreExecutor:
         self._attach(self._engine)
         self.on_access_changed()
 
-    def replace(self, engine: StorageEngine) -> None:
+    def sessions_in(self, engine: StorageEngine) -> Sessions:
+        """The sessions of a store, not read yet. Whoever serves others reads them before `replace`."""
+        return Sessions(engine, self._journal_bounds)
+
+    def replace(self, engine: StorageEngine, sessions: Sessions | None = None) -> None:
         """
         Go on with the store in another engine, which an installed snapshot filled.
 
@@ -175,7 +180,7 @@ class KvStoreExecutor:
         the executor may hold on to the engine it was given.
         """
         self._gaps.retire()
-        self._attach(engine)
+        self._attach(engine, sessions)
         self.on_access_changed()
 
     def view(self) -> View:

@@ -54,7 +54,7 @@ BUGS: Final = (
             edit(
                 "statemachine.executor:KvStoreExecutor.replace",
                 (
-                    "    self._attach(engine)",
+                    "    self._attach(engine, sessions)",
                     (
                         "    batch = engine.batch()\n"
                         "    for key, value in self._engine.iterate(*EVERYTHING):\n"

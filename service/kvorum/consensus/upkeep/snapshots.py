@@ -327,6 +327,9 @@ class Snapshots:
         engine = await self._staging.begin()
         manifest = await self._fetch(peer, engine)
         await self._staging.seal()
+        sessions = self._executor.sessions_in(engine)
+        for _ in sessions.read():
+            await asyncio.sleep(0)
         if not self._helps(manifest):
             return 0
         received = self._clock()
@@ -343,7 +346,9 @@ class Snapshots:
         switched: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def switch() -> None:
-            self._switch(manifest, engine)
+            self._outgoing.clear()
+            self._executor.replace(engine, sessions)
+            self._switch(manifest)
             if not switched.done():
                 switched.set_result(None)
 
@@ -407,10 +412,8 @@ class Snapshots:
             else:
                 return
 
-    def _switch(self, manifest: Manifest, engine: StorageEngine) -> None:
-        """Store and log are durable: show them. Called by the manager, with nothing else in between."""
-        self._outgoing.clear()
-        self._executor.replace(engine)
+    def _switch(self, manifest: Manifest) -> None:
+        """Store and log are durable, and the executor has the store: show them, with nothing else in between."""
         self._applier.restart(manifest.index)
         self._standing.end_silence(Silence.INSTALLING)
         self.installed_total += 1

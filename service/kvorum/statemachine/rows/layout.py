@@ -27,6 +27,7 @@ version is below 2**56: so an inline row begins with the very bytes that the log
 from __future__ import annotations
 
 import struct
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import LocalError
@@ -162,6 +163,8 @@ pack_head = _HEAD.pack
 pack_i64 = _I64.pack
 unpack_request = _I64.unpack_from
 """Request id at the beginning of an outcome, in a tuple."""
+outcome_parts: Final = itemgetter(slice(33, 41), slice(1, 9), slice(41, None))
+"""Request id, entry and digest in the record of an applied use (`pack_use`)."""
 
 
 class StateRow(NamedTuple):

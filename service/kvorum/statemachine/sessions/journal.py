@@ -13,7 +13,6 @@ from __future__ import annotations
 import struct
 from heapq import merge
 from itertools import chain
-from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.errors import LocalError
@@ -32,6 +31,7 @@ from kvorum.statemachine.rows.layout import (
     USES_PREFIX,
     USES_PREFIX_END,
     Head,
+    outcome_parts,
     pack_head,
     pack_i64,
     pack_ring,
@@ -55,8 +55,6 @@ _ROW_AT: Final = len(PLAIN_LENGTH)
 """Where the outcome begins in its slot."""
 _requests_in: Final = struct.Struct(">2xq24x").iter_unpack
 _unpack_use: Final = struct.Struct(">xQQ16xq").unpack_from
-outcome_parts: Final = itemgetter(slice(33, 41), slice(1, 9), slice(41, None))
-"""Request id, entry and digest in the record of an applied use (`layout.pack_use`)."""
 
 
 class JournalBounds(NamedTuple):

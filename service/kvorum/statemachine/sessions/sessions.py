@@ -15,6 +15,7 @@ collect their records. `_settle` takes them into the session, and must come befo
 from __future__ import annotations
 
 from collections import OrderedDict, defaultdict, deque
+from heapq import heappop, heappush
 from itertools import chain, islice
 from operator import attrgetter, itemgetter
 from typing import TYPE_CHECKING, Final
@@ -36,6 +37,7 @@ from kvorum.statemachine.rows.layout import (
     USE_REPEATED,
     USES_PREFIX,
     Head,
+    outcome_parts,
     pack_head,
     pack_outcome,
     pack_u32,
@@ -43,18 +45,10 @@ from kvorum.statemachine.rows.layout import (
     pack_use,
     unpack_head,
 )
-from kvorum.statemachine.sessions.journal import (
-    JournalBounds,
-    JournalRow,
-    Outcomes,
-    Replay,
-    Session,
-    outcome_parts,
-    outcomes_stored,
-)
+from kvorum.statemachine.sessions.journal import JournalBounds, JournalRow, Outcomes, Replay, Session, outcomes_stored
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Generator, Iterator
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import StorageEngine, WriteBatch
@@ -72,6 +66,7 @@ What one maintenance entry removes, some milliseconds; the rest goes with the ne
 Counted in outcomes and heads, which were once a row each: every replica must stop at the same session.
 """
 
+READ_AT_ONCE: Final = 500
 JOURNAL_BOUNDS: Final = JournalBounds()
 _last_index: Final = attrgetter("last_index", "client_id")
 """The client id decides among the sessions of one fence: every replica must forget them in the same order."""
@@ -86,7 +81,7 @@ class Sessions:
     """All sessions of a store; see the module text."""
 
     def __init__(self, engine: StorageEngine, bounds: JournalBounds = JOURNAL_BOUNDS) -> None:
-        """Read the sessions of a store, but for the outcomes of those whose rows are up to date."""
+        """Know no session yet: `read` must follow."""
         self._engine = engine
         self._bounds = bounds
         bound = engine.get(SESSIONS_MAX_KEY)
@@ -94,27 +89,13 @@ class Sessions:
         self._old_format = engine.get(FORMAT_KEY) == FORMAT_1
         self._old_rows = next(iter(engine.iterate(OUTCOME_PREFIX, OUTCOME_PREFIX_END)), None) is not None
         """There may be outcomes as format 1 kept them, of sessions that were not used since."""
-        at = len(SESSION_PREFIX)
-        found = {
-            key[at:]: Session(key[at:], unpack_head(row), None)
-            for key, row in engine.iterate(SESSION_PREFIX, SESSION_PREFIX_END)
-        }
-        replay = Replay(engine)
-        for _ in replay.run():
-            pass
-        for client_id, session in replay.sessions.items():
-            if session is not None:
-                found[client_id] = session
-            else:
-                found.pop(client_id, None)
-        ordered = sorted(found.values(), key=_last_index)
-        self._all = OrderedDict((session.client_id, session) for session in ordered)
+        self._all: OrderedDict[bytes, Session] = OrderedDict()
         """Least recently used first."""
-        self._loaded = OrderedDict((each.client_id, each) for each in ordered if each.outcomes is not None)
-        self._behind = replay.behind
+        self._loaded: OrderedDict[bytes, Session] = OrderedDict()
+        self._behind: dict[bytes, Index] = {}
         """Whose rows are behind, and since which row of the journal; oldest first."""
-        self._journal = deque(replay.rows)
-        self._journal_uses = sum(row.uses for row in replay.rows)
+        self._journal: deque[JournalRow] = deque()
+        self._journal_uses = 0
         self.touched: dict[bytes, Session] = {}
         """Sessions that the group at hand has used."""
         self.uses: list[bytes] = []
@@ -140,6 +121,28 @@ class Sessions:
         self._cut = 0
         """Rows of the journal that the group deletes."""
         self._new_row: JournalRow | None = None
+
+    def read(self) -> Generator[None, None, Sessions]:
+        """Read the sessions in slices, but for the outcomes of those whose rows are up to date."""
+        replay = Replay(self._engine)
+        yield from replay.run()
+        self._behind, self._journal = replay.behind, deque(replay.rows)
+        self._journal_uses = sum(row.uses for row in replay.rows)
+        heap = sorted((*_last_index(session), session) for session in filter(None, replay.sessions.values()))
+        for position, (key, row) in enumerate(self._engine.iterate(SESSION_PREFIX, SESSION_PREFIX_END), 1):
+            if (client_id := key.removeprefix(SESSION_PREFIX)) not in replay.sessions:
+                session = Session(client_id, unpack_head(row), None)
+                heappush(heap, (session.last_index, client_id, session))
+            if position % READ_AT_ONCE == 0:
+                yield
+        for position in range(1, len(heap) + 1):
+            _, client_id, session = heappop(heap)
+            self._all[client_id] = session
+            if session.outcomes is not None:
+                self._loaded[client_id] = session
+            if position % READ_AT_ONCE == 0:
+                yield
+        return self
 
     def __len__(self) -> int:
         """Sessions that exist."""

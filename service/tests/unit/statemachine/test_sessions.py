@@ -265,3 +265,20 @@ def test_store_without_session_rows_opens_and_plain_writes_leave_none(store):
 
     assert [b"format", b"state"] == [key[1:] for key, _ in store.engine.iterate(META, b"\x01")]
     assert APPLIED == Log(store).send(A, 1)
+
+
+def test_sessions_of_a_snapshot_are_read_in_slices(make_store, monkeypatch):
+    """Before the switch, which then reads none of them. They keep the order of their last uses."""
+    monkeypatch.setattr(room, "READ_AT_ONCE", 10)
+    sender, receiver = make_store(bounds=JournalBounds(5)), make_store()
+    clients = [bytes((number * 37 % 100,)) * 16 for number in range(100)]
+    sender.executor.apply_group([identified_entry(at, client, 1, SET, at) for at, client in enumerate(clients, 1)])
+
+    sessions = receiver.executor.sessions_in(sender.engine)
+    known = [len(sessions) for _ in sessions.read()]
+    monkeypatch.delattr(room.Sessions, "read")
+    receiver.executor.replace(sender.engine, sessions)
+
+    assert [0] * 10 + list(range(10, 101, 10)) == known
+    receiver.executor.apply_group([maintenance_entry(101, sessions_max=30)])
+    assert set(clients[70:]) == sessions_of(sender.engine)
