@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 Owner = TypeVar("Owner")
 
 CHILDREN_MAX: Final = 16
-
 _BEGIN: Final = attrgetter("begin")
 _END: Final = attrgetter("end")
 _NO_CHILDREN: Final[list[Any]] = []

@@ -256,7 +256,7 @@ class WatchCall(ReadCall, method="watch"):
         edge = self.connection.edge
         event_of, versions, events = edge.watchers.recent.event, commits.versions, self.events
         bytes_max = self.bytes_max
-        step_size = self.size + STEP_BYTES if self.size else FIRST_STEP_BYTES
+        step_size = self.size + FIRST_STEP_BYTES
         version = 0
         for count, place in enumerate(places, 1):
             if versions[place] != version:

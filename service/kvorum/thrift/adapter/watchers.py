@@ -177,8 +177,7 @@ class Watchers:
         later: Callable[[float, Callable[[], None]], asyncio.TimerHandle],
         logger: structlog.typing.FilteringBoundLogger,
     ) -> None:
-        self._later = later
-        self._logger = logger
+        self._later, self._logger = later, logger
         self._logged, self._held_back = -math.inf, 0
         self._routing = routing
         self._state = state
@@ -230,8 +229,7 @@ class Watchers:
         return True
 
     def _ring(self, tick: int) -> None:
-        if (due := self._due.pop(tick, None)) is not None:
-            self.sweep(map(methodcaller("resume"), remaining(due.calls)))
+        self.sweep(map(methodcaller("resume"), remaining(self._due.pop(tick).calls)))
 
     def sweep(self, work: Iterator[object]) -> None:
         """Draw all items of this iterator, in slices."""
