@@ -23,6 +23,7 @@
 #include <sys/mman.h>
 #include <sys/prctl.h>
 #include <sys/random.h>
+#include <sys/resource.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
 
@@ -174,6 +175,10 @@ __attribute__((constructor)) static void set_stage(void) {
     stage->random = strtoull(getenv("LOCKSTEP_SEED"), NULL, 10);
     unsetenv("LD_PRELOAD");
     prctl(PR_SET_PDEATHSIG, SIGKILL);
+    /* With short time slices, a busy machine (Linux 6.12 or newer) runs a thread sooner when its turn comes. */
+    struct { uint32_t size, policy; uint64_t flags; int32_t nice, priority; uint64_t slice_ns, unused[2]; } slices = {
+        .size = sizeof slices, .nice = getpriority(PRIO_PROCESS, 0), .slice_ns = 100000 };
+    syscall(SYS_sched_setattr, 0, &slices, 0);
     add_seat()->has_turn = 1;
     sit_down(stage->seats);
 }

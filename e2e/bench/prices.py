@@ -6,7 +6,7 @@ Count the byte codes, system calls and requests of common calls, and fail if one
     make prices PRICES="--checkout HEAD~9 --record --file old.json"
     make prices PRICES="--file old.json --functions 10"            # what has changed since then, and where
 
-Real nodes, a real worker and their caller take turns on a virtual clock, so the machine's load changes no count.
+Real nodes, a real worker and their caller take turns on a virtual clock, so counts repeat on a busy machine too.
 """
 
 import json
@@ -32,6 +32,7 @@ HERE: Final = Path(__file__).resolve().parent
 PACKAGES: Final = ("service", "client")
 PYTHON: Final = f"{platform.python_implementation()} {sysconfig.get_python_version()}"
 RISE_MAX: Final = 0.03
+IGNORES_LOAD: Final = True
 PATIENCE_S: Final = 900
 
 

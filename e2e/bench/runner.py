@@ -162,7 +162,8 @@ def measure(benchmark: ModuleType, options: argparse.Namespace) -> Result:
             result["error"] = str(error) or repr(error)
         except Exception:  # noqa: BLE001 - Python's own exit status would say that a criterion fails
             result["error"] = traceback.format_exc()
-    result["publishable"] = harness.publishable and not (result["error"] or machine.is_busy(load))
+    is_blurred = machine.is_busy(load) and not getattr(benchmark, "IGNORES_LOAD", False)
+    result["publishable"] = harness.publishable and not (result["error"] or is_blurred)
     return result | {"ratios": harness.ratios, "verdicts": harness.verdicts, "figures": harness.figures}
 
 
