@@ -345,7 +345,8 @@ class Sessions:
 
     def note_set(self, client_id: bytes, request_id: int, index: Index, time_ms: int, use: bytes) -> bool:
         """Keep the outcome of a set that may not be rising, given the record of its use; False unless it is new."""
-        session = self.use(client_id, index, time_ms)
+        session = self.touched.get(client_id) or self.use(client_id, index, time_ms)
+        session.last_index, session.last_time_ms = index, time_ms
         outcomes = session.outcomes
         assert outcomes is not None
         if request_id <= session.forgotten or (request_id <= outcomes.highest and request_id in outcomes):
