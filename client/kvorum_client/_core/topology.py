@@ -581,6 +581,13 @@ class Topology:
             return self._waited_s(node, now) >= times.STATUS_OVERDUE_S
         return node.behind or bool(self.faults(node_id, now))
 
+    def calm_until(self, now: float, watched: Collection[int]) -> float:
+        """If all is well and no answer is awaited: `wake_at`, before which only a new fact changes a choice."""
+        doubts = [node.behind or node.unheard_since < math.inf for node in self.nodes.values()]
+        for at in self.addresses.values():
+            doubts += [at.asking, at.failures > 0, at.doubted, at.unheard_since < math.inf]
+        return self.wake_at(now, watched) if self._settled and not any(doubts) else -math.inf
+
     def wake_at(self, now: float, watched: Collection[int]) -> float:
         """When a choice may change without a new fact."""
         awaited = any(node.unheard_since < math.inf and not self._is_silent(node, now) for node in self.nodes.values())

@@ -107,6 +107,8 @@ class LeaderTracker:
         self._timer: asyncio.Handle | None = None
         self._due = math.inf
         """When the timer fires. The timer cannot say: for a time that has come, uvloop gives a plain handle."""
+        self._is_calm = False
+        """Whether the last choices were made in calm, and no fact has come since."""
         self._decided = asyncio.Event()
         """Clear while calls that want the leader had better wait for the round."""
         self._closed = False
@@ -169,6 +171,7 @@ class LeaderTracker:
 
     def reconsider(self) -> None:
         """Have the core choose again in a moment, because a fact has changed."""
+        self._is_calm = False
         self._wake_by(asyncio.get_running_loop().time())
 
     # --- choosing -------------------------------------------------------------------------------------------------
@@ -272,25 +275,34 @@ class LeaderTracker:
     def _catch_up(self) -> None:
         """Take a step that is due, before a call acts on the last one."""
         if self._due <= asyncio.get_running_loop().time():
-            self._step()
+            self._step(is_timed=True)
 
-    def _step(self) -> None:
-        """Give the core the latest facts, and do what it chooses."""
+    def _step(self, *, is_timed: bool = False) -> None:
+        """Give the core the latest facts, and do what it chooses. A watch's reply only puts off the next probe."""
         if self._timer is not None:
             self.topology.lateness.note(self._due, asyncio.get_running_loop().time())
             self._timer.cancel()
             self._timer, self._due = None, math.inf
         if self._closed:
             return
-        topology, now = self.topology, self._gather()
+        now = self._gather()
         watches = [watch for pool in self.pools.values() for watch in pool.watches if watch.is_watched]
         watched = {watch.node_id for watch in watches if watch.node_id is not None}
+        self._is_calm &= is_timed
+        if self._is_calm and (due := self.topology.calm_until(now, watched)) > now:
+            self._wake_by(due)
+        else:
+            self._choose(now, watches, watched)
+
+    def _choose(self, now: float, watches: list[WatchConnection], watched: set[int]) -> None:
+        topology = self.topology
         self.take_spares(topology.wanted(now, watched - self._probe(watches, now)))
         for endpoint in topology.questions(now, watched):
             self._questions[endpoint] = asyncio.create_task(self._ask(endpoint), name=f"kvorum client asks {endpoint}")
         self._publish(now)
         for pool in self.pools.values():
             self._leave(pool, now)
+        self._is_calm = topology.calm_until(now, watched) > now
         self._wake_by(topology.wake_at(now, watched))
         self._announce()
 
@@ -351,7 +363,7 @@ class LeaderTracker:
                 self._timer.cancel()
             loop = asyncio.get_running_loop()
             self._due = max(due, loop.time())
-            self._timer = loop.call_at(self._due, self._step)
+            self._timer = loop.call_at(self._due, partial(self._step, is_timed=True))
 
     async def _ask(self, endpoint: str) -> None:
         answered = False

@@ -401,7 +401,8 @@ class Engine:
     def _wake(self) -> None:
         """There may be room for more jobs."""
         self._room.set()
-        self._crew.changed.set()
+        if self._crew.is_large:  # only then do its places depend on its slots
+            self._crew.changed.set()
         if self._watching is not None and self._line.has_work:
             if not self._watching.expired():
                 self._watching.reschedule(0)

@@ -184,7 +184,7 @@ class Children:
         number = claim.record["claim"]
         child.given += 1
         child.spent |= child.given == self._max_jobs
-        job = child.jobs[number] = self._loop.create_future()
+        job = child.jobs[number] = Answer(self._loop)
         child.claims[number] = claim
         child.offer(number)
         try:
@@ -206,7 +206,7 @@ class Children:
     async def _outcome(self, child: Link, number: int, job: Answer, options: Options) -> Outcome | None:
         if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
             outcome = await self._time_out(child, number, job, options)
-        elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
+        elif (outcome := await job.shielded) is None and child.is_ended_by(number):
             outcome = child.crash()
         if outcome is None and child.has_begun(number):
             record = child.claims[number].record  # the engine ends the job from this record

@@ -7,7 +7,7 @@ import contextlib
 import math
 import socket
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.tasks._processes.child import ASYNC, PING, Messages
 from kvorum_client.tasks._stored.records import Outcome
@@ -24,8 +24,20 @@ BEGIN_S: Final = 2.0
 MOVED: Final = Outcome("returned")
 """A job has not begun in its child, and never will. Only its identity tells it from `RETURNED`."""
 
-Answer: TypeAlias = "asyncio.Future[Outcome | None]"
-"""None if the child ends before the job does."""
+
+class Answer(asyncio.Future[Outcome | None]):
+    """A job's outcome; None if the child ends before the job does."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        super().__init__(loop=loop)
+        self.shielded: asyncio.Future[Outcome | None] = loop.create_future()
+        """For a caller that may be cancelled. `asyncio.shield` would cost each job a turn of the loop."""
+
+    def set_result(self, result: Outcome | None) -> None:
+        """Also of `shielded`."""
+        super().set_result(result)
+        if not self.shielded.done():
+            self.shielded.set_result(result)
 
 
 class Link:

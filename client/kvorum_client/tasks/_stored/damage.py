@@ -119,6 +119,25 @@ _REQUIRED: Final[dict[str | None, dict[str, Any]]] = {
 }
 """The fields that a job has in each state, with their stand-ins."""
 
+_TEXT, _COUNT, _COMMA = r'"[ !#-\[\]-~]*"', r"(?:0|[1-9]\d{0,14})", r'(?:,(?=")|(?=[\]}]))'
+_USUAL_VALUES: Final = {
+    "id|queue|lane|worker|behind": _TEXT,
+    "enqueued|due|started|finished|expires|backoff": rf"{_COUNT}(?:\.\d+)?",
+    "attempts|attempts_max|claim|run_us": _COUNT,
+    "arguments|result": r'"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}[A-Za-z0-9+/=]=)?"|true',
+    "task": f'(?!""){_TEXT}',
+    "state": f'"(?:{"|".join(STATES)})"',
+    "priority": f"-?{_COUNT}",
+    "keep|timeout": r"[1-9]\d{0,6}(?:\.\d+)?",
+    "ahead|followed|progress": "true|false",
+    "key": r'"(?:[0-9a-f]{2})*"',
+    "on_failure": rf"\[(?:{_TEXT}{_COMMA}){{0,{HOOKS_MAX}}}\]",
+    "meta|context|trace": rf"\{{(?:{_TEXT}:{_TEXT}{_COMMA})*\}}",
+}
+"""Texts that are sure to pass `_TESTS`. A light record with only such fields is tested in one step."""
+_USUAL_FIELD: Final = "|".join(f'(?:{names})":(?:{value})' for names, value in _USUAL_VALUES.items())
+_USUAL: Final = re.compile(rf'\{{(?:"(?:{_USUAL_FIELD}){_COMMA})*\}}'.encode())
+
 
 def weight(record: Record) -> int:
     """About the bytes of one copy of a job and its keys, and of the jobs that its failure would enqueue."""
@@ -133,12 +152,9 @@ def load(stored: bytes, **known: str) -> Record:
     fields, faults = parsed(stored, dict), []
     if fields is None:
         fields, faults = {}, ["it is no JSON object"]
-    fields |= known
-    if stored.count(b"[") + stored.count(b"{") > _DEPTH_MAX:
-        faults += _remove_deep(fields)
-    faults += _remove_unfit(fields)
-    if len(stored) > _LIGHT_BYTES:
-        faults += _remove_heavy(fields)
+    if known or len(stored) > _LIGHT_BYTES or not _USUAL.fullmatch(stored):
+        fields |= known
+        faults += _remove_faulty(fields, stored)
     required = _REQUIRED.get(fields.get("state"), _ALWAYS)
     if not fields.keys() >= required.keys():
         faults += [f"it lacks the field {name!r}" for name in required if name not in fields]
@@ -150,6 +166,11 @@ def load(stored: bytes, **known: str) -> Record:
         if fields["state"] in UNFINISHED:
             fields.setdefault("error", fields["damaged"])
     return cast("Record", fields)
+
+
+def _remove_faulty(fields: dict[str, Any], stored: bytes) -> list[str]:
+    faults = _remove_deep(fields) if stored.count(b"[") + stored.count(b"{") > _DEPTH_MAX else []
+    return faults + _remove_unfit(fields) + (_remove_heavy(fields) if len(stored) > _LIGHT_BYTES else [])
 
 
 def _is_deep(value: Any) -> bool:

@@ -6,6 +6,7 @@ The keys of tasks (docs/formats/tasks.md). No other module spells a key, or read
 
 from __future__ import annotations
 
+from functools import lru_cache
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -64,6 +65,8 @@ class Kind:
         members["surplus"] = property(itemgetter(slice(len(tag) + len(self.fields), None)))
         # A tuple is the cheapest object to make. Type checkers see only `Key`, and so refuse an index.
         self.record: Callable[..., Key] = type("Key", (Key, tuple), {"__slots__": (), "kind": self, **members})
+        self.stem = lru_cache(256, typed=True)(lambda first, *rest: pack((first, *tag, *rest), self._packed_head))
+        """First fields that the keys of many jobs share, without the prefix of their space."""
         _KINDS.setdefault(self._packed_head, {})[tag] = self
 
     def key(self, space: Subspace, *values: Any) -> bytes:
@@ -153,13 +156,12 @@ class Keys:
         """A job's key in the list of its state."""
         if isinstance(found := cast("object", record), Misfiled):
             return found.entry
-        state, queue = record["state"], record["queue"]
+        state, queue, prefix = record["state"], record["queue"], self.space.prefix
         if state == "running":
-            return RUNNING.key(self.space, queue, record["worker"], record["claim"])
-        time_us = microseconds(record["finished" if state in FINISHED else "due"])
-        if state == "waiting":
-            return WAITING.key(self.space, queue, record["lane"], -record["priority"], time_us, record["id"])
-        return ENTRY.key(self.space, queue, state, time_us, record["id"])
+            return pack((record["claim"],), prefix + RUNNING.stem(queue, record["worker"]))
+        is_waiting = state == "waiting"
+        stem = WAITING.stem(queue, record["lane"], -record["priority"]) if is_waiting else ENTRY.stem(queue, state)
+        return pack((microseconds(record["finished" if state in FINISHED else "due"]), record["id"]), prefix + stem)
 
     def span(self, queue: str, state: str, *more: Any) -> tuple[bytes, bytes]:
         """The range of a list. That of waiting jobs begins with the `pause_key`."""

@@ -7,6 +7,7 @@ import importlib
 import json
 import pickle
 import random
+import re
 
 import pytest
 
@@ -14,6 +15,7 @@ from kvorum_client import TooLargeError, Transaction
 from kvorum_client.tasks._logging import scopes
 from kvorum_client.tasks._stored import damage, schema, steps, totals
 from kvorum_client.tasks._stored.records import STATES, UNFINISHED, Options, Record
+from kvorum_client.tasks._stored.store import encode
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import simulated
 from tests.unit.tasks.workflows import Program
@@ -108,6 +110,29 @@ def test_any_value_of_any_field_leaves_a_record_that_loads_unchanged():
         for value in VALUES:
             once = json.dumps(damage.load(damaged(sound, field, value)))
             assert json.dumps(damage.load(once.encode())) == once, (field, value)
+
+
+USUAL = {"id": "1", "task": "t", "queue": "q", "lane": "", "priority": -3, "arguments": "W10=", "state": "running"}
+USUAL |= {"attempts": 1, "enqueued": 1.5, "due": 1, "keep": 60.0, "worker": "w", "claim": 1, "ahead": False}
+USUAL |= {"started": 2.5, "attempts_max": 5, "backoff": 1.0, "on_failure": ["a", "b"], "trace": {"a": "b"}, "key": "0a"}
+
+
+@pytest.mark.slow
+def test_usual_record_loads_as_if_each_field_were_tested(monkeypatch):
+    """Values at the edges of the tests in each field, and texts with one byte changed."""
+    edges = [0, 0.05, 10**7, 10**9, 2**53, 10**18, 2**63, "a", "abc", "A===", "=", "done", "\\", ["a"] * 101, ["a", 1]]
+    records = [USUAL | {field: value} for field in Record.__annotations__ for value in VALUES[1:] + edges]
+    texts = [sound := encode(USUAL), *map(encode, records), b"{}"]
+    for at in range(len(sound)):
+        texts += [sound[:at] + new + sound[at + 1 :] for new in (b"", b"0", b",", b'"', b"}", b"]", b"\\", b"\xff")]
+
+    def loaded():
+        return [repr(damage.load(each)) for each in texts] + [damage.load(sound, id=each) for each in ("2", "\ud800")]
+
+    assert damage._USUAL.fullmatch(sound)
+    quickly = loaded()
+    monkeypatch.setattr(damage, "_USUAL", re.compile(b"(?!)"))
+    assert quickly == loaded()
 
 
 @pytest.mark.slow
