@@ -129,6 +129,8 @@ class Jobs:
         self._attempts = attempts
         self._backoff_s = backoff_s
         self._format_known = False
+        self._dead: list[str] = []
+        """Workers that `tend` has found dead, and has yet to dismiss."""
 
     async def check_format(self, tr: Transaction) -> None:
         """Refuse a queue of a later release; it is read once."""
@@ -326,13 +328,20 @@ class Jobs:
         _, worker, _ = cast("tuple[str, str, int]", self.space.unpack(claim.key))
         return await tr.stored(self.space.pack(("worker", worker))) is not None
 
-    async def _workers(self, tr: Transaction) -> dict[str, bool]:
-        """Whether each is alive. An import may have brought its sign of life without the lease."""
-        found = await tr.snapshot.get_range(*self.space.range("worker"))
+    async def _workers(self, tr: Transaction, *only: str) -> dict[str, bool]:
+        """Whether each is alive, or ``only`` one. An import may have brought its sign of life without the lease."""
+        found = await tr.snapshot.get_range(self.space.pack(("worker", *only)), self.space.range(("worker", *only))[1])
         keys = {key: cast("tuple[str, ...]", self.space.unpack(key)) for key, _ in found}
         signs = [key for key, parts in keys.items() if len(parts) > 2]
         alive = {keys[key][1] for key in {*signs} - await _permanent(tr, signs)}
         return {parts[1]: parts[1] in alive for parts in keys.values()}
+
+    async def _dismiss_next(self, tr: Transaction) -> bool:
+        """Dismiss a dead worker, unless it has come back; False if none is dead."""
+        self._dead = self._dead or [worker for worker, alive in (await self._workers(tr)).items() if not alive]
+        if (found := bool(self._dead)) and not (await self._workers(tr, worker := self._dead.pop(0))).get(worker, True):
+            await self.dismiss(tr, worker, died=True)
+        return found
 
     async def tend(self, tr: Transaction, idle: str | None) -> float:
         """
@@ -345,10 +354,8 @@ class Jobs:
             for key, stored in strays:
                 self._put_back(tr, key, json.loads(stored), tried=False)
             return 0
-        for worker, alive in (await self._workers(tr)).items():
-            if not alive:
-                await self.dismiss(tr, worker, died=True)
-                return 0
+        if await self._dismiss_next(tr):
+            return 0
         begin, end = self.space.range("delayed")
         first = await tr.snapshot.get_range(begin, end, limit=1)
         due = cast("tuple[str, int]", self.space.unpack(first[0].key))[1] / 1000 if first else math.inf

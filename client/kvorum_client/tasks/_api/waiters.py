@@ -2,6 +2,7 @@
 Any number of callers wait for the ends of jobs, on at most `WATCHES_MAX` connections of their client.
 
 The first few callers have a watch each. All others share the last watch, whose ranges change from call to call.
+A call and its reply visit only the waiters that are new or have ended.
 """
 
 from __future__ import annotations
@@ -39,11 +40,17 @@ class _Waiter:
     end: asyncio.Future[Record | None]
     is_behind: bool = False
     """The version is from before the wait. An end in the first reply may then be undone by a later event."""
+    first_call: int = -1
 
 
 class _SharedWatch:
     def __init__(self, watch: Watch) -> None:
         self.waiters: dict[_Waiter, None] = {}
+        self._new: dict[_Waiter, None] = {}
+        self._asked: dict[bytes, dict[_Waiter, None]] = {}
+        """The other waiters, by key. They have heard all up to `_version`, and `_ranges` covers their keys."""
+        self._version = self._calls = 0
+        self._ranges: list[WatchRange] = []
         self._watch = watch
         self._task: asyncio.Task[None] | None = None
         self._linger: asyncio.TimerHandle | None = None
@@ -57,17 +64,25 @@ class _SharedWatch:
             self._busy_until = monotonic() + BUSY_S
         if self._linger is not None:
             self._linger.cancel()
-        self.waiters[waiter] = None
+        self.waiters[waiter] = self._new[waiter] = None
         if self._task is None or self._task.done() or not self._is_brief:
             self._restart()
         try:
             return await waiter.end
         finally:
-            self.waiters.pop(waiter, None)
+            self._remove(waiter)
             if not self.waiters and self._task is not None:
                 self._task.cancel()
                 self._task = None
                 self._linger = waiter.end.get_loop().call_later(LINGER_S, self._hang_up)
+
+    def _remove(self, waiter: _Waiter) -> None:
+        self.waiters.pop(waiter, None)
+        self._new.pop(waiter, None)
+        if waiter in (others := self._asked.get(waiter.key, {})):
+            del others[waiter]
+            if not others:
+                del self._asked[waiter.key]
 
     def _hang_up(self) -> None:
         self._linger = None
@@ -81,46 +96,49 @@ class _SharedWatch:
 
     async def _follow(self) -> None:
         while self.waiters:
-            asked: dict[bytes, list[_Waiter]] = {}
-            for waiter in self.waiters:
-                asked.setdefault(waiter.key, []).append(waiter)
-            since, self._is_brief = min(each.version for each in self.waiters), monotonic() < self._busy_until
+            self._admit()
+            self._is_brief = monotonic() < self._busy_until
             try:
                 wait_s = BRIEF_S if self._is_brief else WATCH_WAIT_S
-                events, version = await self._watch.poll(_covering(sorted(asked)), since, wait_s)
-                self._tell(asked, events, version)
+                events, self._version = await self._watch.poll(self._ranges, self._version, wait_s)
+                self._tell(events)
+                self._calls += 1
             except Exception as problem:  # noqa: BLE001 - each waiter raises it
                 for waiter in [*self.waiters]:
-                    del self.waiters[waiter]
+                    self._remove(waiter)
                     if not waiter.end.done():
                         waiter.end.set_exception(problem)
 
-    def _tell(self, asked: dict[bytes, list[_Waiter]], events: list[Any], version: int) -> None:
+    def _admit(self) -> None:
+        """Include the new waiters. Too many for a range each share one, with the jobs between them."""
+        new, self._new = self._new, {}
+        for waiter in new:
+            self._version = min(self._version, waiter.version) if self._asked else waiter.version
+            self._asked.setdefault(waiter.key, {})[waiter] = None
+            waiter.first_call = self._calls
+        if len(self._asked) <= WATCH_RANGES_MAX:
+            self._ranges = [WatchRange(key, key + b"\x00") for key in sorted(self._asked)]
+        else:
+            spans = [*self._ranges, *(WatchRange(each.key, each.key + b"\x00") for each in new)]
+            self._ranges = [WatchRange(min(each.begin for each in spans), max(each.end or b"" for each in spans))]
+
+    def _tell(self, events: list[Any]) -> None:
         for event in events:
             if event.type == "clear":
                 self._end([*self.waiters], event.version, None, is_last=False)
-            elif told := asked.get(event.key):
+            elif told := self._asked.get(event.key):
                 record = None if event.value is None else damage.load(event.value)
                 if record is None or record["state"] in FINISHED:
-                    self._end(told, event.version, record, is_last=event is events[-1])
+                    self._end([*told], event.version, record, is_last=event is events[-1])
                 elif joins.is_expired(record):  # a stopping worker has put it back
-                    self._end(told, event.version, None, is_last=False)
-        for waiters in asked.values():
-            for waiter in waiters:
-                waiter.version, waiter.is_behind = max(waiter.version, version), False
+                    self._end([*told], event.version, None, is_last=False)
 
     def _end(self, told: list[_Waiter], version: int, record: Record | None, *, is_last: bool) -> None:
         for waiter in told:
             if version > waiter.version and not waiter.end.done():
-                del self.waiters[waiter]
-                waiter.end.set_result(None if waiter.is_behind and not is_last else record)
-
-
-def _covering(keys: list[bytes]) -> list[WatchRange]:
-    """A range for each key. Beyond what a watch takes, neighbours share a range, with the jobs between them."""
-    step = math.ceil(len(keys) / WATCH_RANGES_MAX)
-    groups = (keys[first : first + step] for first in range(0, len(keys), step))
-    return [WatchRange(group[0], group[-1] + b"\x00") for group in groups]
+                self._remove(waiter)
+                is_unsure = waiter.is_behind and waiter.first_call == self._calls and not is_last
+                waiter.end.set_result(None if is_unsure else record)
 
 
 _watches: Final = weakref.WeakValueDictionary[object, _SharedWatch]()

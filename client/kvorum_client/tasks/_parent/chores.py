@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import logging
 import math
+from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -48,7 +49,8 @@ class Chores:
         self._client, self._store, self._crew, self._queues = client, store, crew, queues
         for schedule in schedules or ():
             schedule.job(store)  # now, and not at its first due time
-        self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("reap", ""): self._reap}
+        self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("roll", ""): self._call_roll}
+        self._chores["reap", ""] = self._reap
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules or ()}
         self._chores |= {("due", queue): Runner(store, queue).tick for queue in queues if self._indexes}
@@ -63,10 +65,22 @@ class Chores:
         self._changed = asyncio.Event()
         self._lapsed: list[Record] | None = None
         """The jobs that the latest try of `_reap` has charged."""
+        self._suspects: deque[str] = deque()
+        """Workers that may be dead. Each stays first until it is found alive or gone."""
+
+    async def _call_roll(self, tr: Transaction) -> float:
+        """Find the dead workers of which the watch has not told."""
+        workers, known = await self._store.workers(tr), {*self._suspects}
+        self._suspects += [each.id for each in workers if not each.alive and each.id not in known]
+        self._bring_forward(("reap", ""), 0)
+        return jobs.wall() + CLOCK_S
 
     async def _reap(self, tr: Transaction) -> float:
-        self._lapsed = await steps.reap(self._store, tr)
-        return jobs.wall() + CLOCK_S if self._lapsed is None else 0
+        if self._suspects:
+            self._lapsed = await steps.reap(self._store, tr, self._suspects[0])
+            if self._lapsed is None:
+                self._suspects.popleft()
+        return 0 if self._suspects else math.inf
 
     async def _promote(self, queue: str, tr: Transaction) -> float:
         return await steps.promote(self._store, tr, queue, jobs.wall())
@@ -178,8 +192,11 @@ class Chores:
                 self._hear_of(key)
         elif key.worker == worker and (event.value is None or key.kind is schema.CHECK):
             doubt() if event.value is None else check()
-        elif key.kind is schema.ALIVE:  # deleted, or perhaps imported without its lease
+        elif key.kind is schema.ALIVE and event.value is None:
+            self._suspects.append(key.worker)
             self._bring_forward(("reap", ""), jobs.wall())
+        else:
+            self._hear_of(key)
 
     def _hear_of(self, key: schema.Key) -> None:
         """Bring forward the chore for which a key was written."""
@@ -188,6 +205,8 @@ class Chores:
             self._bring_forward(("delayed", key.queue), max(key.time, now))
         elif key.kind is schema.DUE:  # soon in any case, because the writer's clock may be ahead
             self._bring_forward(("due", key.queue), min(max(key.time, now), now + 5))
+        elif key.kind is schema.ALIVE:  # perhaps imported without its lease
+            self._bring_forward(("roll", ""), now)
         elif key.kind is schema.NUDGE:
             self._bring_forward(("schedule", key.name), now)
         elif key.kind is schema.REVIEW and key.time == joins.NEVER:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
 ERROR_BYTES_MAX: Final = 6000
 """As JSON, so that a `PAGE` of failed jobs fits into one commit."""
+SLOTS_PAGE: Final = 32
 RETURNED: Final = Outcome("returned")
 """For a job that has not begun."""
 SHUT_DOWN: Final = Outcome("returned", error="its worker was shut down")
@@ -162,8 +163,12 @@ async def held_by(
     """The entries of a worker's running jobs, and its slots. ``tr`` does not depend on them."""
     spans = [schema.RUNNING.range(store.space, queue, worker) for queue in queues]
     entries = [pair for span in spans for pair in await tr.snapshot.get_range(*span)]
-    slots = await tr.snapshot.get_range(*schema.SLOT.range(store.space))
-    return entries, [key for key, _ in slots if store.parse(key).worker == worker]
+    (begin, end), slots = schema.SLOT.range(store.space), list["KeyValue"]()
+    while len(page := await tr.snapshot.get_range(begin, end, limit=SLOTS_PAGE)) == SLOTS_PAGE:
+        task = store.parse(page[-1].key).get("task")  # of its other slots, only the worker's are read
+        slots += page + await tr.snapshot.get_range(*schema.SLOT.range(store.space, task, worker))
+        begin = max(schema.SLOT.range(store.space, task)[1], page[-1].key + b"\x00")
+    return entries, [key for key in dict(slots + page) if store.parse(key).worker == worker]
 
 
 async def lost(store: Store, tr: Transaction, records: list[Record]) -> set[int]:
@@ -245,9 +250,9 @@ def _orphaned(store: Store, tr: Transaction, record: Record) -> Record:
     return ended(store, tr, record, ORPHANED if record["ahead"] else LAPSED) | {"suspect": True}
 
 
-async def reap(store: Store, tr: Transaction) -> list[Record] | None:
-    """Dismiss a dead worker; returns None if there is none, and else what `dismiss` does."""
-    for worker in await store.workers(tr):
+async def reap(store: Store, tr: Transaction, suspect: str) -> list[Record] | None:
+    """Dismiss a worker if it is dead; returns None if it is alive or gone, and else what `dismiss` does."""
+    for worker in await store.workers(tr, suspect):
         if not worker.alive:
             return await dismiss(store, tr, worker.id, worker.queues or await store.queues(tr), died=True)
     return None

@@ -217,9 +217,10 @@ class Store(schema.Keys):
             page = await tr.snapshot.get_range(begin, end, limit=limit)
             if page and page[0].key == self.pause_key(queue):
                 return None
-            fresh: dict[str, list[KeyValue]] = {}
+            fresh, lane, lane_end = dict[str, list["KeyValue"]](), None, b""
             for pair in page:
-                lane = self.lane_of(pair.key)
+                if pair.key >= lane_end and (lane := self.lane_of(pair.key)) is not None:
+                    lane_end = schema.WAITING.range(self.space, queue, lane)[1]
                 fresh.setdefault(NO_LANE if lane is None else lane, []).append(pair)
             lanes |= fresh
             if NO_LANE in fresh:  # the caller clears these away first
@@ -566,22 +567,24 @@ class Store(schema.Keys):
         return TaskQueueStats(*found)
 
     async def _oldest_due(self, tr: Transaction, queue: str) -> float | None:
-        (begin, end), dues = self.listed(queue, "waiting"), list[float]()
-        while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
-            ranked = [self.parse(key) for key in keys]  # a longer page takes many short lanes at once
+        """It reads at most 16 keys for each lane and priority. Pages grow only while those have few jobs."""
+        (begin, end), dues, limit = self.listed(queue, "waiting"), list[float](), 1
+        while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=limit)):
+            ranked = [self.parse(key) for key in keys]
             ranks = [(each.get("lane"), each.get("negated_priority")) for each in ranked]
             dues += {rank: each.time for rank, each in zip(ranks[::-1], ranked[::-1], strict=True)}.values()
+            limit = min(16 * len({*ranks}), PAGE)
             begin = max(schema.WAITING.range(self.space, queue, *ranks[-1])[1], keys[-1] + b"\x00")
         for key, _ in await tr.get_range(*schema.DELAYED.range(self.space, queue), limit=1):
             dues += [due for due in [self.parse(key).time] if due <= jobs.wall()]
         return min(dues, default=None)
 
-    async def workers(self, tr: Transaction) -> list[WorkerInfo]:
-        """All that have not left, oldest first. An import may have brought a sign of life without its lease."""
+    async def workers(self, tr: Transaction, *only: str) -> list[WorkerInfo]:
+        """All that have not left, oldest first; or ``only`` one. An import may bring signs of life without leases."""
         await self.check_format(tr)
-        pairs = [
-            (self.parse(key), value) for key, value in await tr.snapshot.get_range(*schema.WORKER.range(self.space))
-        ]
+        begin, end = schema.WORKER.range(self.space, *only)
+        span = schema.WORKER.key(self.space, *only) if only else begin, end
+        pairs = [(self.parse(key), value) for key, value in await tr.snapshot.get_range(*span)]
         found = {key.worker: value for key, value in pairs if key.kind is schema.WORKER and not key.surplus}
         left = await tr.ttl_many([schema.ALIVE.key(self.space, name) for name in found]) if found else []
         return [_worker_info(name, found[name], ttl) for name, ttl in zip(found, left, strict=True)]
