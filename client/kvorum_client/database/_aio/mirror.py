@@ -151,6 +151,6 @@ class AsyncMirror(BaseMirror):
         if caller.closed:
             self._feed.close()
         elif caller._loop is not None and not caller._loop.is_closed():  # noqa: SLF001 - of this package
-            caller._loop.call_soon_threadsafe(self._feed.resume)  # noqa: SLF001
+            self._feed.resume_soon(caller._loop)  # noqa: SLF001
         elif asyncio._get_running_loop() is not None:  # noqa: SLF001 - documented
             self._feed.resume()

@@ -110,7 +110,7 @@ class Feed:
         """Load in the background, and wait so long for that. An outage raises nothing."""
         self.resume()
         if isinstance(self.state, RuntimeError):
-            self.state = UnavailableError("the mirror has no data yet: check mirror.loaded, or call refresh")
+            self.state = UnavailableError("the mirror has no data yet: check mirror.loaded; refresh() raises the cause")
             self._due.set()
             self._start()
         try:
@@ -126,8 +126,21 @@ class Feed:
         if self._keeper is None:
             self.loop = steady(asyncio.get_running_loop())
             self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
-            self._keeper.add_done_callback(lambda task: None if task.cancelled() else self.close())
+            self._keeper.add_done_callback(self._keeper_ended)
             _running.add(self)
+
+    def _keeper_ended(self, keeper: asyncio.Task[None]) -> None:
+        """A loop that cancels all tasks is mostly about to close, and would abandon new ones. So wait and see."""
+        if not keeper.cancelled():
+            self.close()
+        elif not self.closed:
+            keeper.get_loop().call_later(REFRESH_S_MAX, self.resume)
+
+    def resume_soon(self, loop: asyncio.AbstractEventLoop) -> None:
+        """From any thread. On the loop that has cancelled the tasks, `_keeper_ended` decides."""
+        if loop is not self.loop or self._process != os.getpid():
+            with contextlib.suppress(RuntimeError):  # the loop has just closed
+                loop.call_soon_threadsafe(self.resume)
 
     def close(self) -> None:
         """Any thread may call this, also the garbage collector's."""
@@ -266,6 +279,7 @@ class Feed:
         if snapshot._bytes > self._max_bytes:  # noqa: SLF001
             self._outgrown_at = events[-1].version
             msg = f"the mirror needs more than max_bytes={self._max_bytes}: mirror fewer keys, or raise max_bytes"
+            msg += f" (its range begins at {self._span.begin!r})"
             raise TooLargeError(msg)
         self._must_be_open()
         return snapshot

@@ -35,7 +35,7 @@ class Mirror(BaseMirror):
         thread = loop_thread()
         self._feed.caller.check_process()
         if self._feed.age <= REFRESH_S_MAX or thread.is_current:
-            thread.loop.call_soon_threadsafe(self._feed.resume)
+            self._feed.resume_soon(thread.loop)
             return
         try:
             thread.call(self._feed.open(FORK_WAIT_S))

@@ -483,6 +483,45 @@ def test_async_mirror_goes_on_on_the_next_loop():
 
 
 @pytest.mark.slow
+def test_read_while_the_loop_ends_starts_no_task(monkeypatch):
+    """`asyncio.run` has cancelled all tasks by then, and would abandon new ones."""
+    monkeypatch.setattr("kvorum_client.database._aio.mirror.FORK_CHECK_S", 0)
+    db, read = kvorum.connect_async("memory:?timeout=60"), []
+    mirror = db.mirror()
+
+    async def say_goodbye():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.wait([keeper := mirror._feed._keeper])
+            value = mirror["k"]
+            await asyncio.sleep(0)
+            read.append((value, mirror._feed._keeper is keeper))
+
+    async def main():
+        await db.set("k", 1)
+        await mirror
+        task = asyncio.create_task(say_goodbye())
+        await asyncio.sleep(0)
+        return task
+
+    asyncio.run(main())
+    asyncio.run(db.close())
+    assert read == [(1, True)]
+
+
+@pytest.mark.slow
+@simulated
+async def test_mirror_goes_on_if_its_loop_outlives_the_cancelling_of_its_tasks(site):
+    """After a pause."""
+    db = site.connect("program")
+    mirror = await db.mirror()
+    mirror._feed._cancel()
+    await db.set("k", 1)
+    await site.until(lambda: "k" in mirror, 20)
+
+
+@pytest.mark.slow
 def test_thread_iterates_over_whole_commits(db):
     """Each commit replaces all keys, while the loop pauses between two of them."""
 
