@@ -23,6 +23,9 @@ READS_MAX: Final = 32
 ENTRIES_MAX: Final = 50_000
 """Pairs of a key and a connection that are remembered."""
 
+FORGET_MAX: Final = 1000
+"""Pairs that one conflict forgets one by one. So after a burst, a few conflicts still count some older ones."""
+
 
 class Contenders:
     """The recent conflicts that one node has answered."""
@@ -35,7 +38,12 @@ class Contenders:
     def count(self, keys: list[int], connection: int, now: float) -> int:
         """Note a conflict of a commit with these `contended` keys; return how many connections want the hottest."""
         lost_at, counts = self._lost_at, self._counts
-        while lost_at and (len(lost_at) > ENTRIES_MAX or next(iter(lost_at.values())) < now - WINDOW_S):
+        if lost_at and next(reversed(lost_at.values())) < now - WINDOW_S:
+            lost_at.clear()
+            counts.clear()
+        for _ in range(min(len(lost_at), FORGET_MAX)):
+            if len(lost_at) <= ENTRIES_MAX and next(iter(lost_at.values())) >= now - WINDOW_S:
+                break
             (key, _), _ = lost_at.popitem(last=False)
             counts[key] -= 1
             if not counts[key]:

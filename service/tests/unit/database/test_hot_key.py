@@ -67,3 +67,14 @@ def test_node_remembers_a_bounded_number_of_conflicts(monkeypatch):
     monkeypatch.setattr(contenders, "ENTRIES_MAX", 5)
     counts = contenders.Contenders()
     assert max(counts.count([1], connection, 0.0) for connection in range(20)) == 6
+
+
+def test_one_conflict_forgets_only_a_part_of_a_burst(monkeypatch):
+    """The next ones forget the rest. After a quiet time, no old conflict counts."""
+    monkeypatch.setattr(contenders, "FORGET_MAX", 4)
+    counts = contenders.Contenders()
+    for connection in range(20):
+        counts.count([1], connection, 0.0 if connection < 10 else 1.0)
+
+    assert [counts.count([1], 19, 2.5) for _ in range(4)] == [16, 12, 10, 10]
+    assert counts.count([1], 19, 5.0) == 1
