@@ -23,7 +23,8 @@ HOUR = 3600
 
 @contextlib.contextmanager
 def frozen(when, **options):
-    with freezegun.freeze_time(when, **options) as clock:
+    # Other tests may have imported `kubernetes`, whose lazy modules fail when freezegun searches them for clocks.
+    with freezegun.freeze_time(when, ignore=["kubernetes"], **options) as clock:
         yield clock.tick
 
 
