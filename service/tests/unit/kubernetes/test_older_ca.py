@@ -170,6 +170,7 @@ def test_node_sends_a_token_that_the_package_overlooks(older):
     configuration = older.client._client.configuration
     configuration.api_key, configuration.auth_settings = {"authorization": "Bearer mine"}, dict
     configuration.refresh_api_key_hook = None
+    vars(configuration).pop("get_api_key_with_prefix", None)  # the hook of kubernetes 12
 
     assert older.node() == KEYS
     assert older.authorization == "Bearer mine"
