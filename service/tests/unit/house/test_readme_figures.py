@@ -19,16 +19,18 @@ def missing_in_readme(*phrases):
 
 def test_readme_has_the_current_figures_of_speed():
     """New figures in docs/performance.md leave no old ones in the README."""
-    _, p99, cpu, _, peak, *_ = rows("performance.md", "2,000 overwrites")
+    peak, *_ = rows("performance.md", "writes a second |")
+    ratio, spread = peak[3].removesuffix(")").split(" (")
+    _, p99, cpu, _ = rows("performance.md", "median |")
     killed, frozen = rows("performance.md", "is killed")
     ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
 
     assert not missing_in_readme(
-        f"sustain {peak[2]} writes a second",
-        f"sustains {peak[3]}*",
-        f"p99 is {p99[2]} and etcd's is {p99[3]}",
-        f"needs {cpu[4]} of etcd's CPU time",
+        f"sustain {peak[1]} writes a second, {ratio} times",
+        f"({spread} in three rounds)",
+        f"p99 is {p99[1]} and etcd's is {p99[2]}",
+        f"needs {cpu[3]} of etcd's CPU time",
         f"pauses for {killed[1]} in the median",
         f"it pauses for {killed[3]}",
         f"are {frozen[1]} with kvorum and {frozen[3]} with etcd",
