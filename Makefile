@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django celery install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -100,6 +100,15 @@ $(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/tasks'
 	@touch $@
 
+CELERY := build/celery
+CELERY_LOCK := .ci/requirements-celery.lock
+
+install-celery:
+	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(CELERY) LOCK=$(CELERY_LOCK)
+
+celery: install-celery ## test Celery's broker and result back end, with real workers
+	@$(CELERY)/bin/pytest client/frameworks/celery/tests $(TESTS)
+
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
 
@@ -184,6 +193,17 @@ tasks: $(READY) ## measure a worker beside Celery and RQ on Redis; TASKS=--help
 
 tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused; TASKS=--help
 	@$(MEASURE) tasks-soak $(TASKS)
+
+MEASURE_CELERY = $(subst $(BIN)/,$(CELERY)/bin/,$(MEASURE))
+
+celery-speed: install-celery ## measure Celery on kvorum beside Celery on Redis; needs redis-server; TRIAL=--help
+	@$(MEASURE_CELERY) celery-speed $(TRIAL)
+
+celery-faults: install-celery ## try Celery's four pools while workers and nodes fail; TRIAL=--help
+	@$(MEASURE_CELERY) celery-faults $(TRIAL)
+
+celery-soak: install-celery ## run Celery's tasks and chords while workers and leaders are killed; TRIAL=--help
+	@$(MEASURE_CELERY) celery-soak $(TRIAL)
 
 moments: $(READY) ## restore to 20 random moments of a load with faults, with Raft and with Paxos; MOMENTS=--help
 	@$(MEASURE) moments $(MOMENTS)
@@ -280,7 +300,7 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
 	@test -x .venv/lock-newest/bin/pip-compile || { $(NEWEST) -m venv .venv/lock-newest && .venv/lock-newest/bin/pip install --quiet pip-tools; }
-	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK) $(OLDEST_LOCK)
+	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK) $(CELERY_LOCK) $(OLDEST_LOCK)
 	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile $(DJANGO_LOCK)
 
 docs: $(READY) ## build the documentation site in build/site

@@ -16,6 +16,8 @@ import kvorum_client
 from kvorum_client import _toolkit, database, errors, recipes, toolkit
 
 PACKAGE = Path(kvorum_client.__file__).parent
+USERS = {"recipes": (), "backends": (), "tasks": ("recipes", "backends"), "celery": ("recipes", "backends")}
+"""The packages that stand on the public API, and which others of them each may use."""
 
 
 def test_every_public_name_can_be_imported_and_is_listed():
@@ -50,13 +52,13 @@ def package_of(path):
 
 def nodes_of(*, users):
     """The syntax of the recipes and back ends, or of the rest of the client."""
-    paths = [path for path in PACKAGE.rglob("*.py") if (package_of(path) in {"recipes", "backends", "tasks"}) == users]
+    paths = [path for path in PACKAGE.rglob("*.py") if (package_of(path) in USERS) == users]
     return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
 
 
 @pytest.mark.slow
 def test_recipes_and_back_ends_import_only_public_names_and_one_private_module():
-    """Beside the names of their own package; tasks build on both others."""
+    """Beside the names of their own package; tasks and Celery build on both."""
     public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit, _toolkit)}
     public["kvorum_client.tuples"] = ["pack", "unpack"]
     public |= {"kvorum_idl": ["_clock"], "kvorum_idl._clock": ["monotonic", "steady", "wall"]}  # the one clock
@@ -65,7 +67,7 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
         if isinstance(node, ast.Import | ast.ImportFrom):
             source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             names = {source + each.name for each in node.names}
-            own = ("recipes", "backends", "tasks") if package_of(path) == "tasks" else (package_of(path),)
+            own = package_of(path), *USERS[package_of(path)]
             imported |= {name for name in names if not name.startswith(tuple(f"kvorum_client.{o}." for o in own))}
     ours = {name for name in imported if name.startswith("kvorum")}
     assert "kvorum_client.toolkit.Bridge" in ours
