@@ -1,0 +1,182 @@
+"""The broker's keys, and what needs no kombu. DESIGN.md beside this file lists the keys."""
+
+from __future__ import annotations
+
+import json
+import uuid
+from collections import Counter
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvorum_client.errors import KvorumError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client import Transaction
+    from kvorum_client.database import Subspace
+
+FORMAT: Final = 1
+LEASE_S: Final = 10.0
+DEATHS_MAX: Final = 5
+"""A message is set aside when so many workers have died with it."""
+PAGE: Final = 1000
+LINE, READY = 0, 1
+_STAMP: Final = b"\x33" + bytes(12)
+
+once: ContextVar[str | None] = ContextVar("while it is set, a queue gets each task id only once", default=None)
+
+
+class Entry(NamedTuple):
+    """What is known of a message without its body. ``place`` is its queue, its priority and its versionstamp."""
+
+    place: tuple[Any, ...]
+    id: str
+    at: float = 0
+    size: int = 0
+    ttl: float | None = None
+    eta: float = 0
+    task: str = ""
+    task_id: str = ""
+    deaths: int = 0
+    redelivered: bool = False
+    why: str = ""
+
+    def value(self) -> bytes:
+        """All but the place, which is in the key."""
+        return json.dumps(self[1:], separators=(",", ":")).encode()
+
+
+def entry_of(place: tuple[Any, ...], value: bytes) -> Entry:
+    """Decode an entry. An unreadable one has a ``why``, and no body."""
+    kinds = str, float, int, lambda ttl: ttl and float(ttl), float, str, str, int, bool, str
+    try:
+        fields: list[Any] = [kind(each) for kind, each in zip(kinds, json.loads(value), strict=True)]
+        return Entry(place, *fields)
+    except (ValueError, TypeError, OverflowError, RecursionError):
+        return Entry(place, uuid.uuid4().hex, why="its entry is unreadable")
+
+
+class Survey(NamedTuple):
+    """The state of a queue. ``aside`` is counted up to `PAGE`."""
+
+    waiting: int
+    held: int
+    aside: int
+    oldest_at: float | None
+
+
+class Store:
+    """The broker's keys within one transaction."""
+
+    def __init__(self, space: Subspace, tr: Transaction) -> None:
+        self.space, self.tr = space, tr
+
+    async def check_format(self) -> bool:
+        """Return whether the keys have a version yet. Raises KvorumError if it is one of a later release."""
+        found = await self.tr.get(self.space.pack("format"))
+        if found not in {None, b"%d" % FORMAT}:
+            text = f"Celery's keys have the format {found!r}, and this release reads only {FORMAT}: upgrade kvorum"
+            raise KvorumError(text)
+        return found is not None
+
+    async def entries(self, begin: bytes, end: bytes, limit: int = PAGE) -> list[Entry]:
+        """The waiting, held or set-aside messages in a range of keys."""
+        return [self.entry(key, value) for key, value in await self.tr.get_range(begin, end, limit=limit)]
+
+    def entry(self, key: bytes, value: bytes) -> Entry:
+        """Decode one of them."""
+        *start, priority, stamp = parts(self.space, key)
+        return entry_of((start[-1 if start[0] == "held" else 1], priority, stamp), value)
+
+    def key(self, entry: Entry, state: str, consumer: str = "") -> bytes:
+        """Where a message is in a state. Countdowns are the last of a consumer's, and so return last."""
+        if state == "waiting":
+            return self.space.pack(("queue", entry.place[0], READY, *entry.place[1:]))
+        return self.space.pack((state, consumer, bool(entry.eta), *entry.place) if consumer else (state, *entry.place))
+
+    def put(self, entry: Entry, body: bytes) -> None:
+        """Store a new message, whose place has no versionstamp yet."""
+        self.tr.set(self.space.pack(("body", entry.id)), body, ttl_s=entry.ttl)
+        self.tr.set_versionstamped_key(self.key(entry, "waiting") + _STAMP, entry.value(), ttl_s=entry.ttl)
+        self._arrived([entry])
+
+    def give_back(self, entries: list[Entry]) -> None:
+        """Let messages wait in their old places. Those with a ``why`` or with `DEATHS_MAX` are set aside."""
+        waiting = []
+        for each in entries:
+            why = each.why or (f"{each.deaths} workers died while they held it" if each.deaths >= DEATHS_MAX else "")
+            entry = each._replace(why=why, redelivered=True)
+            self.tr.set(self.key(entry, "aside" if why else "waiting"), entry.value(), ttl_s=entry.ttl)
+            waiting += [] if why else [entry]
+        self._arrived(waiting)
+
+    def _arrived(self, entries: list[Entry]) -> None:
+        self.count(entries, "waiting", 1)
+        for queue, ttl in {(entry.place[0], entry.ttl) for entry in entries}:
+            self.tr.set(self.space.pack(("queue", queue)), b"", ttl_s=ttl)
+
+    def remove(self, entries: list[Entry], state: str, consumer: str = "") -> None:
+        """Take messages out of the state "waiting" or "held". Their bodies stay."""
+        for entry in entries:
+            self.tr.delete(self.key(entry, state, consumer))
+        self.count(entries, state, -1)
+
+    def count(self, entries: Iterable[Entry], state: str, sign: int) -> None:
+        """Change the counters. Temporary queues have none."""
+        for queue, number in Counter(entry.place[0] for entry in entries if not entry.ttl).items():
+            self.tr.add(self.space.pack(("count", queue, state)), sign * number)
+
+    async def number(self, queue: str, state: str) -> int:
+        """Read a counter."""
+        found = await self.tr.get(self.space.pack(("count", queue, state)))
+        return max(0, int.from_bytes(found or b"", "little", signed=True))
+
+    async def survey(self, queue: str) -> Survey:
+        """Takes four reads, and one for each priority in use."""
+        times: list[float] = []
+        begin, end = self.space.range(("queue", queue, READY))
+        while len(times) < 10 and (first := await self.entries(begin, end, 1)):
+            times.append(first[0].at)
+            begin = self.space.range(("queue", queue, READY, first[0].place[1]))[1]
+        aside = len(await self.tr.get_keys(*self.space.range(("aside", queue)), limit=PAGE))
+        oldest_at = min(filter(None, times), default=None)
+        return Survey(await self.number(queue, "waiting"), await self.number(queue, "held"), aside, oldest_at)
+
+    async def workers(self) -> Counter[str]:
+        """How many living consumers take from each queue."""
+        rows = await self.tr.get_range(*self.space.range("consumer"), limit=10 * PAGE)
+        return Counter(name for key, value in rows if len(parts(self.space, key)) == 3 for name in json.loads(value))
+
+    async def aside(self, queue: str, limit: int = PAGE, after: Entry | None = None) -> list[Entry]:
+        """A page of the messages that were set aside."""
+        begin, end = self.space.range(("aside", queue))
+        return await self.entries(self.key(after, "aside") + b"\0" if after else begin, end, limit)
+
+    async def release(self, entry: Entry, *, drop: bool) -> bool:
+        """Return a set-aside message to its queue, or drop it. False if it is gone. A full store allows a drop."""
+        if await self.tr.get(self.key(entry, "aside")) is None:
+            return False
+        self.tr.delete(self.key(entry, "aside"))
+        if drop:
+            self.tr.delete(self.space.pack(("body", entry.id)))
+        else:
+            self.give_back([entry._replace(deaths=0, why="")])
+        return True
+
+    async def purge(self, queue: str, *, full: bool) -> int:
+        """Delete a `PAGE` of waiting messages. A full store takes only deletes: its counter is wrong until the end."""
+        entries = await self.entries(*self.space.range(("queue", queue, READY)))
+        for entry in entries:
+            self.tr.delete(self.key(entry, "waiting"))
+            self.tr.delete(self.space.pack(("body", entry.id)))
+        if len(entries) < PAGE:
+            self.tr.delete(self.space.pack(("count", queue, "waiting")))
+        elif not full:
+            self.count(entries, "waiting", -1)
+        return len(entries)
+
+
+def parts(space: Subspace, key: bytes) -> Any:
+    """The elements of a key."""
+    return space.unpack(key)
