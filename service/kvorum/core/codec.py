@@ -122,8 +122,9 @@ _FAMILY_AT: Final = dict.fromkeys(_MUTATION_KINDS, 1) | {
 """Where the length of the family stands, counted from the opcode of a single mutation."""
 _pack_u32 = _U32.pack
 _unpack_u32 = _U32.unpack_from
-_pack_plain_head = struct.Struct(">BBI").pack
+_PLAIN_HEAD: Final = struct.Struct(">BBI")
 """Of a mutation in the default family: its kind, no name, the length of its key."""
+_pack_plain_head, _unpack_plain_head = _PLAIN_HEAD.pack, _PLAIN_HEAD.unpack_from
 _new = tuple.__new__
 """Makes a named tuple in half the time of its constructor."""
 _pack_identity = IDENTITY.pack
@@ -373,12 +374,15 @@ def _decode_commit(data: bytes, at: int) -> Generator[None, None, AtomicCommit]:
     at += _COMMIT_HEAD.size
     mutations = []
     for position in range(1, count + 1):
-        family_end = at + 2 + data[at + 1]
-        key_end = family_end + 4 + _unpack_u32(data, family_end)[0]
-        end = key_end + 4 + _unpack_u32(data, key_end)[0]
-        fields = data[at], data[at + 2 : family_end], data[family_end + 4 : key_end], data[key_end + 4 : end]
-        mutations.append(_new(Mutation, fields))
-        at = end
+        kind, family_bytes, key_bytes = _unpack_plain_head(data, at)
+        family, key_at = DEFAULT_FAMILY, at + 6
+        if family_bytes:
+            family, key_at = data[at + 2 : at + 2 + family_bytes], key_at + family_bytes
+            (key_bytes,) = _unpack_u32(data, key_at - 4)
+        key_end = key_at + key_bytes
+        value_at = key_end + 4
+        at = value_at + _unpack_u32(data, key_end)[0]
+        mutations.append(_new(Mutation, (kind, family, data[key_at:key_end], data[value_at:at])))
         if position % STEP_ITEMS == 0:
             yield
     keys = []

@@ -17,6 +17,7 @@ The leader packs it once; followers, the segment files and the cache of recent e
 from __future__ import annotations
 
 import struct
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
@@ -27,6 +28,8 @@ if TYPE_CHECKING:
 _HEADER: Final = struct.Struct(">IBQQQ")
 HEADER_BYTES: Final = _HEADER.size
 LENGTH_BYTES: Final = 4
+_PREFIX_BYTES: Final = HEADER_BYTES - LENGTH_BYTES
+_record: Final = attrgetter("record")
 _pack = _HEADER.pack
 _unpack_from = _HEADER.unpack_from
 
@@ -71,13 +74,8 @@ class Entry:
     @classmethod
     def create(cls, index: Index, term: Term, kind: int, time_ms: int, payload: bytes) -> Entry:
         """Encode a new entry; the leader calls this once per entry and nobody encodes it again."""
-        return cls(
-            index,
-            term,
-            kind,
-            time_ms,
-            _pack(HEADER_BYTES - LENGTH_BYTES + len(payload), kind, term, index, time_ms) + payload,
-        )
+        record = _pack(_PREFIX_BYTES + len(payload), kind, term, index, time_ms) + payload
+        return cls(index, term, kind, time_ms, record)
 
     @property
     def payload(self) -> bytes:
@@ -96,9 +94,8 @@ class Entry:
 
 def create_entries(first: Index, term: Term, kind: int, time_ms: int, payloads: Sequence[bytes]) -> list[Entry]:
     """`Entry.create` for one payload after the other from index ``first`` on; written out, as it runs per write."""
-    prefix_bytes = HEADER_BYTES - LENGTH_BYTES
     return [
-        Entry(index, term, kind, time_ms, _pack(prefix_bytes + len(payload), kind, term, index, time_ms) + payload)
+        Entry(index, term, kind, time_ms, _pack(_PREFIX_BYTES + len(payload), kind, term, index, time_ms) + payload)
         for index, payload in enumerate(payloads, first)
     ]
 
@@ -120,7 +117,7 @@ class EntryBatch:
     def block(self) -> bytes:
         """All records, one after the other."""
         if self._block is None:
-            self._block = b"".join([entry.record for entry in self.entries])
+            self._block = b"".join(map(_record, self.entries))
         return self._block
 
     def __len__(self) -> int:
@@ -149,24 +146,24 @@ def parse_records(block: bytes, offset: int = 0, end: int | None = None) -> list
     """
     stop = len(block) if end is None else end
     entries: list[Entry] = []
-    append = entries.append
-    while offset < stop:
-        if offset + HEADER_BYTES > stop:
-            msg = f"record header cut short at byte {offset}"
-            raise RecordDamagedError(msg)
+    last_header = stop - HEADER_BYTES
+    while offset <= last_header:
         length, kind, term, index, time_ms = _unpack_from(block, offset)
         following = offset + LENGTH_BYTES + length
-        if length < HEADER_BYTES - LENGTH_BYTES or following > stop:
+        if length < _PREFIX_BYTES or following > stop:
             msg = f"record of {length} bytes at byte {offset} passes the end at byte {stop}"
             raise RecordDamagedError(msg)
-        append(Entry(index, term, kind, time_ms, block[offset:following]))
+        entries.append(Entry(index, term, kind, time_ms, block[offset:following]))
         offset = following
+    if offset < stop:
+        msg = f"record header cut short at byte {offset}"
+        raise RecordDamagedError(msg)
     return entries
 
 
 def entry_bytes(entries: Iterable[Entry]) -> int:
     """Bytes of these entries on disk and wire."""
-    return sum([len(entry.record) for entry in entries])
+    return sum(map(len, map(_record, entries)))
 
 
 class HardState(NamedTuple):

@@ -30,14 +30,14 @@ WALK_PAUSE_S: Final = 0.02
 """After each slice of 128 rows."""
 
 _START: Final = b"\x02kvorum."
-_HOME: Final = re.compile(rb"\x02kvorum\.(?:queues|tasks)\x00(?!\xff)")
+_HOME: Final = re.compile(rb"\x02kvorum\.(?:celery|queues|tasks)\x00(?!\xff)")
 _NAME: Final = re.compile(rb"\x02(?:[^\x00]|\x00\xff)*+\x00")
 _AFTER_TUPLES: Final = b"\x34"
 """No packed tuple begins with this byte, or a higher one."""
 
 
 class QueueSearch:
-    """See the module text. A *home* is the packed subspace of a program, with ``kvorum.queues`` or ``kvorum.tasks``."""
+    """See the module text. A *home* is the packed subspace of a program, with a last name that `_HOME` matches."""
 
     def __init__(self, executor: KvStoreExecutor, scheduler: Scheduler) -> None:
         self.executor = executor
@@ -98,12 +98,14 @@ class QueueSearch:
 
     def _note(self, changes: Sequence[bytes]) -> None:
         if _START in b"".join(changes):
+            seen: bytes | tuple[()] = ()  # most keys have the home of the key before, and then a string
             for record in changes:
-                if not record[CHANGE_FAMILY_OFFSET]:
-                    self._see(record[CHANGE_DEFAULT_KEY_OFFSET:])
+                key = record[CHANGE_DEFAULT_KEY_OFFSET:]
+                if not key.startswith(seen) and not record[CHANGE_FAMILY_OFFSET] and (home := self._see(key)):
+                    seen = home + b"\x02"
 
     async def _probe(self, subspace: bytes) -> None:
-        for name in (b"queues\0", b"tasks\0"):
+        for name in (b"celery\0", b"queues\0", b"tasks\0"):
             if key := await self.first(subspace + _START + name, subspace + _START + name + b"\xff"):
                 self._see(key)
 

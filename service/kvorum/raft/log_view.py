@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kvorum.core.entries import entry_bytes
 from kvorum.core.limits import CACHED_ENTRY_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -139,7 +140,7 @@ class LogView:
         """Forget every entry after ``index``."""
         assert self.base_index <= index < self.last_index, "nothing to truncate there"
         keep = max(index + 1 - self._cached_first, 0)
-        self._cached_bytes -= sum(len(entry.record) for entry in self._cached[keep:])
+        self._cached_bytes -= entry_bytes(self._cached[keep:])
         del self._cached[keep:]
         self._cached_first = min(self._cached_first, index + 1)
         while self._run_firsts and self._run_firsts[-1] > index:
@@ -163,7 +164,7 @@ class LogView:
         del firsts[:gone]
         del terms[:gone]
         cached = min(max(index + 1 - self._cached_first, 0), len(self._cached))
-        self._cached_bytes -= sum(len(entry.record) for entry in self._cached[:cached])
+        self._cached_bytes -= entry_bytes(self._cached[:cached])
         del self._cached[:cached]
         self._cached_first = max(self._cached_first, index + 1)
         self.base_index, self.base_term = index, term
@@ -181,7 +182,7 @@ class LogView:
             return entries
         taken = self._cached[offset : stop - self._cached_first + 1]
         assert taken[0].index == first, "the cache is out of step"
-        if sum([len(entry.record) for entry in taken]) <= bytes_max:
+        if entry_bytes(taken) <= bytes_max:
             return taken
         size = 0
         for count, entry in enumerate(taken):

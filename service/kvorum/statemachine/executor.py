@@ -227,15 +227,13 @@ class KvStoreExecutor:
         position, count = 0, len(entries)
         pause_at = SLICE_WORK
         while position < count and not group.full:
-            position = group.stage_plain(entries, position, position + SLICE_WORK)
-            if position < count:
-                position = group.stage_identified(entries, position, position + SLICE_WORK // 2)
+            staged = group.stage_run(entries, position)
             if group.work >= pause_at:
                 yield None
                 pause_at = group.work + SLICE_WORK
-            elif position < count:
+            elif not staged:
                 yield from group.stage_other(entries[position])
-                position = len(group.outcomes)
+            position = len(group.outcomes)
         if entries:
             self._check_still_next(entries)
             group.stage_end(entries[position - 1].index)

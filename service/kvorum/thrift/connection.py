@@ -132,8 +132,8 @@ _LATE_READ: Final = Refusal(
 
 def _memory_of_lists(request: codec.Request) -> int:
     size = 0
-    for value in request:
-        if type(value) is list and value:
+    for value in filter(None, request):
+        if type(value) is list:
             size += len(value) * (STRUCT_BYTES if isinstance(value[0], tuple) else ELEMENT_BYTES)
     return size
 

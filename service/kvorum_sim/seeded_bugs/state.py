@@ -159,7 +159,7 @@ BUGS: Final = (
         (
             edit(
                 "statemachine.sessions.sessions:Sessions.note_set",
-                ("request_id <= outcomes.highest and request_id in outcomes", "False"),
+                ("request_id <= outcomes.highest and outcomes.get(request_id)", "False"),
             ),
         ),
         tests=("unit/statemachine/test_sessions.py",),
@@ -196,15 +196,14 @@ BUGS: Final = (
         "Each mutation of a commit is written by itself, and others are served in between.",
         (
             edit(
-                "statemachine.commits.group:ApplyGroup._stage_mutations",
+                "statemachine.commits.group:ApplyGroup._put_rows",
                 (
-                    "        self._put_rows(entry.index, version, family, key, newest)\n",
+                    "        if position % SLICE_WORK == 0:\n",
                     (
-                        "        self._put_rows(entry.index, version, family, key, newest)\n"
                         "        self._engine.write(self._batch)\n"
                         "        self._batch = self._engine.batch()\n"
-                        "        self._put = self._batch.put\n"
-                        "        yield\n"
+                        "        put = self._put = self._batch.put\n"
+                        "        if True:\n"
                     ),
                 ),
             ),

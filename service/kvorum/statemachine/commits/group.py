@@ -234,18 +234,25 @@ class ApplyGroup:
         """The change records that were staged, in order."""
         return self._changes
 
-    def stage_plain(self, entries: Sequence[Entry], start: int, stop: int) -> int:
-        """
-        Stage entries from ``start`` while they are plain sets and deletes in the default family, at most to ``stop``.
+    def stage_run(self, entries: Sequence[Entry], start: int) -> bool:
+        """Stage a slice of entries from ``start`` on, as far as one tight loop takes them; False if it takes none."""
+        first, noted = entries[start], len(self._changes)
+        opcode = first.record[_OPCODE_AT] if first.kind == _COMMAND else None
+        if opcode == _IDENTIFIED_SET:
+            self._stage_identified(entries[start : start + SLICE_WORK // 2])
+        elif opcode in (_SET, _DELETE):
+            self._stage_plain(entries[start : start + SLICE_WORK])
+        if staged := len(self._changes) - noted:
+            self.mutations += staged
+            self.work += 2 * staged if opcode == _IDENTIFIED_SET else staged
+            self.outcomes += [APPLIED] * staged
+            self._last_commit_version = first.index + staged - 1
+        return staged > 0
 
-        Returns:
-            Position of the first entry that was not staged.
-        """
-        put = self._put
-        changes = self._changes
-        note = changes.append
-        noted = len(changes)
-        for entry in entries[start:stop]:
+    def _stage_plain(self, entries: Sequence[Entry]) -> None:
+        """Stage entries while they are plain sets and deletes in the default family."""
+        put, note = self._put, self._changes.append
+        for entry in entries:
             if entry.kind != _COMMAND:
                 break
             record = entry.record
@@ -269,25 +276,12 @@ class ApplyGroup:
             else:
                 break
             note(version + record[_OPCODE_AT:end])
-        staged = len(changes) - noted
-        if staged:
-            start += staged
-            self.mutations += staged
-            self.work += staged
-            self.outcomes += [APPLIED] * staged
-            self._last_commit_version = entries[start - 1].index
-        return start
 
-    def stage_identified(self, entries: Sequence[Entry], start: int, stop: int) -> int:
-        """
-        Stage entries from ``start`` while they are new identified sets in the default family, at most to ``stop``.
-
-        Returns:
-            Position of the first entry that was not staged.
-        """
+    def _stage_identified(self, entries: Sequence[Entry]) -> None:
+        """Stage entries while they are new identified sets in the default family."""
         put, changes, sessions = self._put, self._changes, self._sessions
-        highest, rising, uses, noted = sessions.highest, sessions.rising, sessions.uses, len(changes)
-        for entry in entries[start:stop]:
+        highest, rising, uses = sessions.highest, sessions.rising, sessions.uses
+        for entry in entries:
             record = entry.record
             if entry.kind != _COMMAND or record[_OPCODE_AT] != _IDENTIFIED_SET:
                 break
@@ -309,14 +303,6 @@ class ApplyGroup:
             put(CURRENT_DEFAULT + sized_key[4:], row)
             put(HISTORY_DEFAULT + sized_key + version + KIND_SET, value)
             changes.append(version + _SET_IN_DEFAULT + sized_key)
-        staged = len(changes) - noted
-        if staged:
-            start += staged
-            self.mutations += staged
-            self.work += 2 * staged
-            self.outcomes += [APPLIED] * staged
-            self._last_commit_version = entries[start - 1].index
-        return start
 
     def stage_other(self, entry: Entry) -> Generator[None, None, None]:
         """Stage one entry of any kind; yields where the caller may serve others."""
@@ -419,7 +405,7 @@ class ApplyGroup:
         if isinstance(operation, Fence):
             return (yield from self._fence(entry, operation))
         if operation.queue:
-            return self._join_queue(entry, operation)
+            return (yield from self._join_queue(entry, operation))
         if operation.owner and self.cluster_version < ACCESS_CONTROL:
             return _TOO_EARLY_FOR_ACCESS
         return self._staged_lifetimes().grant(entry, operation.ttl_ms, operation.owner)
@@ -439,7 +425,7 @@ class ApplyGroup:
         self.work += len(fence.identities)
         return None
 
-    def _join_queue(self, entry: Entry, grant: GrantLease) -> Refusal | None:
+    def _join_queue(self, entry: Entry, grant: GrantLease) -> Generator[None, None, Refusal | None]:
         """Make a lease, and its place in the queue of a lock."""
         if self.cluster_version < ONE_REQUEST:
             return _TOO_EARLY_FOR_ONE_REQUEST
@@ -448,12 +434,10 @@ class ApplyGroup:
         net: Net = {(LOCKS, key): grant.holder}
         refusal = self._catalogue.refusal(self.new_families, net) or lifetimes.grant(entry, grant.ttl_ms, grant.owner)
         if refusal is None:
-            self._put_rows(index, version, LOCKS, key, grant.holder)
+            yield from self._put_rows(index, version, net)
             family = self.family_of(LOCKS)
             assert family is not None, "its first row has made it"
             lifetimes.bind(family.current + key, version, Binding(MutationKind.LEASED, index), entry.time_ms)
-            self._nets[index] = net
-            self.mutations += 1
         return refusal
 
     def _change_access(self, entry: Entry, change: AccessChange) -> Refusal | None:
@@ -613,15 +597,10 @@ class ApplyGroup:
             return refusal
         if effect.clears is not None:
             self._clear(effect.clears, entry.index, version)
-        for position, ((family, key), newest) in enumerate(net.items(), 1):
-            self._put_rows(entry.index, version, family, key, newest)
-            if position % SLICE_WORK == 0:
-                yield
+        yield from self._put_rows(entry.index, version, net)
         if bindings:
             yield from self._bind(effect, entry)
-        self.mutations += len(net)
         self.work += len(net)
-        self._nets[entry.index] = net
         if effect.atomic is not None:
             self._atomic_bytes += effect.atomic.bytes
             self.full = self.full or self._atomic_bytes > ATOMIC_BYTES_MAX
@@ -712,20 +691,26 @@ class ApplyGroup:
             self._staged_clears.append(clear)
         self.full = True
 
-    def _put_rows(self, index: Index, version: bytes, family_name: bytes, key: bytes, value: bytes | None) -> None:
-        """Stage the rows of one key's net effect: a value, or None for a delete."""
-        family = self._catalogue.by_name.get(family_name) or self.new_families.get(family_name)
-        if family is None:
-            family = self._catalogue.next_entry(len(self.new_families), index)
-            self.new_families[family_name] = family
-        put, sized_key = self._put, pack_u32(len(key)) + key
-        if value is None:
-            kind, row = KIND_DELETE, TOMBSTONE + version[1:]
-        else:
-            kind, row = KIND_SET, version + value if len(value) <= INLINE_VALUE_BYTES_MAX else IN_HISTORY + version[1:]
-        put(family.current + key, row)
-        put(b"".join((family.history, sized_key, version, kind)), value or b"")
-        self._changes.append(b"".join((version, kind, family.varint, sized_key)))  # `layout.change_record`
+    def _put_rows(self, index: Index, version: bytes, net: Net) -> Generator[None, None, None]:
+        """Stage the rows of each key's net effect: a value, or None for a delete."""
+        put, note, stored = self._put, self._changes.append, self._catalogue.by_name
+        for position, ((name, key), value) in enumerate(net.items(), 1):
+            family = stored.get(name) or self.new_families.get(name)
+            if family is None:
+                family = self.new_families[name] = self._catalogue.next_entry(len(self.new_families), index)
+            if value is None:
+                row, suffix = TOMBSTONE + version[1:], version + KIND_DELETE
+            else:
+                row = version + value if len(value) <= INLINE_VALUE_BYTES_MAX else IN_HISTORY + version[1:]
+                suffix = version + KIND_SET
+            sized_key = pack_u32(len(key)) + key
+            put(family.current + key, row)
+            put(family.history + sized_key + suffix, value or b"")
+            note(suffix + family.varint + sized_key)  # `layout.change_record`
+            if position % SLICE_WORK == 0:
+                yield
+        self.mutations += len(net)
+        self._nets[index] = net
 
     def family_of(self, name: bytes) -> FamilyEntry | None:
         """The family of this name, created before this group or in it."""

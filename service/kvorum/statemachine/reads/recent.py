@@ -179,13 +179,15 @@ class RecentChanges(Changes):
         self._in_store = changes_key(applied_index + 1)
         """Rows of the store below this key were not taken in."""
         self._fresh: list[bytes] = []
-        """Noted and not taken in."""
+        self._fresh_upto: list[Index] = []
+        """Rows that are noted and not taken in, and the index at which the group of each ends."""
         self._fresh_above = self._noted = applied_index
         """Behind which version those begin, and up to where everything was noted."""
 
-    def adopt(self, rows: Iterable[bytes], applied_index: Index) -> None:
+    def adopt(self, rows: Sequence[bytes], applied_index: Index) -> None:
         """Note the changes of a group that was written. A group can be a single write, so this does next to nothing."""
         self._fresh += rows
+        self._fresh_upto += [applied_index] * len(rows)
         self._noted = applied_index
         if len(self._fresh) >= FRESH_ROWS_MAX:
             self._take_fresh()
@@ -194,11 +196,8 @@ class RecentChanges(Changes):
         """Rows with all changes above a version, the first perhaps with older ones; None if that is not at hand."""
         if version < self._fresh_above:
             return None
-        fresh = self._fresh
-        first = len(fresh)
-        while first and int.from_bytes(fresh[first - 1][:8], "big") > version:
-            first -= 1
-        return fresh[max(0, first - 1) :]
+        begun = bisect_left(self._fresh, (version + 1).to_bytes(8, "big"))  # a row begins with its first version
+        return self._fresh[max(begun - 1, bisect_right(self._fresh_upto, version)) :]
 
     def _take_fresh(self) -> None:
         """Take in what was noted; the oldest go when those after them are enough."""
@@ -206,7 +205,7 @@ class RecentChanges(Changes):
         if not self._fresh:
             return
         stretches = self._stretches
-        fresh, self._fresh = self._fresh, []
+        fresh, self._fresh, self._fresh_upto = self._fresh, [], []
         joined = b"".join(fresh)
         for row in fresh if len(joined) > STRETCH_BYTES else (joined,):
             self.add(row)

@@ -112,9 +112,6 @@ class Outcomes:
             at = ring.find(wanted, at - beyond + SLOT_BYTES)
         return None
 
-    def __contains__(self, request_id: int) -> bool:
-        return self.get(request_id) is not None
-
     def packed(self, recorded: int) -> bytes:
         """The row of the store, oldest first."""
         if self.codes:

@@ -159,13 +159,14 @@ class Sessions:
 
     def begin(self, batch: WriteBatch) -> None:
         """Begin a group whose rows go into ``batch``; one that was staged before and not finished is undone."""
-        if self.touched or self._dropped:
+        if self._batch is not None:
             for client_id, session in self.touched.items():
                 stored = self._loaded.pop(client_id, session)
                 stored.outcomes = session.outcomes = None
                 if session.before is not None:
                     session.head = session.before
-        self._clear(batch)
+            self._clear()
+        self._batch = batch
 
     def stage_rows(self, index: Index) -> None:
         """Put what the group that ends with this entry changed."""
@@ -193,7 +194,7 @@ class Sessions:
             # Who is behind stays: the outcomes are in no ring yet. They are always few.
             for client_id in list(islice((each for each in loaded if each not in behind), excess)):
                 loaded.pop(client_id).outcomes = None
-        self._clear(None)
+        self._clear()
 
     def _adopt_touched(self) -> None:
         everyone, loaded, behind, written = self._all, self._loaded, self._behind, self._written
@@ -229,8 +230,8 @@ class Sessions:
             self._journal.append(self._new_row)
             self._journal_uses += self._new_row.uses
 
-    def _clear(self, batch: WriteBatch | None) -> None:
-        self._batch = batch
+    def _clear(self) -> None:
+        self._batch = None
         self.touched.clear()
         self.uses.clear()
         self.rising.clear()
@@ -349,7 +350,7 @@ class Sessions:
         session.last_index, session.last_time_ms = index, time_ms
         outcomes = session.outcomes
         assert outcomes is not None
-        if request_id <= session.forgotten or (request_id <= outcomes.highest and request_id in outcomes):
+        if request_id <= session.forgotten or (request_id <= outcomes.highest and outcomes.get(request_id)):
             return False
         session.note(request_id, b"".join(outcome_parts(use)))
         self._setters.add(client_id)

@@ -27,7 +27,7 @@ def test_every_entry_behind_the_rise_follows_the_new_rule_however_the_log_is_gro
 
     def watched(group, index, *rest):
         seen[index] = group.cluster_version
-        put_rows(group, index, *rest)
+        return put_rows(group, index, *rest)
 
     monkeypatch.setattr(ApplyGroup, "_put_rows", watched)
     entries = store.entries(*[store.set(b"k%d" % number, b"v", b"family") for number in range(5)])

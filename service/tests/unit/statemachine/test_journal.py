@@ -219,7 +219,6 @@ def test_session_remembers_its_latest_outcomes_and_nothing_else(noted):
         for request_id, version, digest_of_it, code in noted:
             known = {request_of(row): row for row in kept}
             assert known.get(request_id) == session.outcomes.get(request_id)
-            assert (request_id in known) is (request_id in session.outcomes)
             assert max(known, default=-1) <= session.outcomes.highest
             if request_id in known or request_id <= forgotten:
                 packed = session.outcomes.packed(session.recorded)

@@ -56,3 +56,14 @@ async def test_homes_beyond_the_limit_are_found_once_there_is_room(store, search
     search.homes -= first
 
     assert (await searched(search), search.has_overflowed) == (late, False)
+
+
+async def test_each_home_of_one_group_is_seen(store, search):
+    """Also the home of a subspace whose name begins like the home of the key before."""
+    await searched(search)
+    first, second = ("kvorum.tasks",), ("kvorum.tasks\0", "kvorum.queues")
+    keys = [(*first, "a"), (*first, "b"), (*second, "a"), (1, *first, 2)]
+
+    store.group(*(store.set(pack(key), b"1") for key in keys))
+
+    assert search.homes == {pack(first), pack(second), pack((1, *first))}

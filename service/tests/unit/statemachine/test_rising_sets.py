@@ -57,7 +57,7 @@ def test_short_way_leaves_the_outcomes_and_rows_of_the_general_way(make_store, m
     monkeypatch.setattr("kvorum.statemachine.sessions.journal.OUTCOMES_KEPT", 4)
     short = history(make_store, seed)
 
-    monkeypatch.setattr(ApplyGroup, "stage_identified", lambda _group, _entries, start, _stop: start)
+    monkeypatch.setattr(ApplyGroup, "_stage_identified", lambda _group, _entries: None)
 
     assert history(make_store, seed) == short
 
