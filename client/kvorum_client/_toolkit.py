@@ -27,6 +27,7 @@ __all__ = [
     "outlasted",
     "pass_on",
     "transaction_beside",
+    "writes_in",
 ]
 
 around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
@@ -41,3 +42,8 @@ def note_served(client: KvorumClient) -> None:
 def transaction_beside(tr: Transaction) -> Transaction:
     """Another transaction of the same client."""
     return Transaction(tr._caller, timeout_s=None)  # noqa: SLF001 - of this package
+
+
+def writes_in(tr: Transaction, spans: list[tuple[bytes, bytes]]) -> list[tuple[bytes, Any]]:
+    """The keys that a transaction sets in these ranges, with their values; and those that it deletes, with None."""
+    return [pair for span in spans for pair in tr._overlay.between("default", *span)]  # noqa: SLF001 - of this package

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import math
 import random
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from kvorum_client import WatchRange
+from kvorum_client._toolkit import writes_in
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._parent.crew import GLANCE_S, RANK_MAX
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
@@ -116,6 +117,7 @@ class Line:
         self._parsed: Parsed = {}
         self._ranges = [WatchRange(*span) for span in self._heads.spans]
         self._watch: Watch | None = None
+        self._claim: Transaction | None = None
         self._is_current = False
         """The watch has just brought the heads up to date."""
         self._is_clearing = False
@@ -144,9 +146,8 @@ class Line:
     async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
         """The jobs to claim. Those that would block the common lane are moved to their task's own."""
         limit = self._window()
-        is_current = self._is_current
-        self._is_current = False
-        self._dry = set()
+        is_current, self._is_current = self._is_current, False
+        self._claim, self._dry = tr, set()
         lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
         view = await self._first(tr, lanes, limit)
@@ -297,31 +298,31 @@ class Line:
         self._is_current = True
 
     async def _follow(self, news: set[bytes], wait_s: float) -> bool:
-        """Apply one reply of the watch. ``news`` has the keys that are worth a look; returns whether there are any."""
+        """Apply the next changes. ``news`` has the keys that are worth a look; returns whether there are any."""
         heads = self._heads
-        if self._watch is None:
-            self._watch = self._client.watch(ranges=self._ranges, from_version=heads.version)
-        events, heads.version = await self._watch.poll(self._ranges, heads.version, wait_s)
-        if len(events) > 2 * WINDOW_MAX:  # reading the heads anew is cheaper
-            heads.forget()
-            return True
-        for event in events:
-            if self._is_news(event):
-                news.add(event.key)
-            elif event.value is None:  # another worker has taken the job
-                news.discard(event.key)
+        if self._claim and self._claim.committed_version == heads.version + 1:  # nobody else has written in between
+            changes, heads.version = writes_in(self._claim, heads.spans), heads.version + 1
+        else:
+            self._watch = self._watch or self._client.watch(ranges=self._ranges, from_version=heads.version)
+            events, heads.version = await self._watch.poll(self._ranges, heads.version, wait_s)
+            changes = [(event.key, event.value) for event in events if event.type != "clear"]
+            if len(changes) < len(events) or len(events) > 2 * WINDOW_MAX:  # reading the heads anew is cheaper
+                heads.forget()
+                return True
+        for key, value in changes:
+            if self._is_news(key, value):
+                news.add(key)
+            elif value is None:  # a worker has taken the job
+                news.discard(key)
         return bool(news)
 
-    def _is_news(self, event: Any) -> bool:
+    def _is_news(self, key: bytes, value: bytes | None) -> bool:
         """Apply a change to the heads, and say whether to look at them."""
-        if event.type == "clear":
-            self._heads.forget()
-            return True
-        if (lane := self._heads.apply(event.key, event.value)) is None:
+        if (lane := self._heads.apply(key, value)) is None:
             return not self._heads.is_whole
-        if event.value is None:  # a slot of this task is free
+        if value is None:  # a slot of this task is free
             return self._is_wanted(lane, lane)
-        record = copy_in(self._store, event.key, event.value)
+        record = copy_in(self._store, key, value)
         return record is None or self._is_wanted(record["task"], lane)
 
     def _is_wanted(self, task: str, lane: str) -> bool:

@@ -44,8 +44,41 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
 
     lost_races = sent.pop("atomicCommit") - 3 * 20
     assert 0 <= lost_races <= 5 * (workers - 1)  # without patience, each further worker loses up to 20
-    assert 2 * 20 <= sent.pop("watch") <= (2 + 2 * workers) * 20 + workers
+    spare = 10 if workers == 1 else 20  # after another commit, such as a lost race, the winner hears of its claim
+    assert 2 * 20 <= sent.pop("watch") <= (1 + 2 * workers) * 20 + workers + spare
     assert sent.total() <= lost_races  # the loser reads the queue anew
+
+
+@pytest.mark.slow
+@simulated
+async def test_worker_hears_of_a_job_that_came_just_before_its_claim(site, monkeypatch):
+    """That job lies between the version of the worker's copy and the version of the claim."""
+    program, producer = await Program(site, "w").work(slots=2), Program(site, "a")
+    write_claims, late = program.engine._write_claims, []
+
+    async def after_another_job(tr, chosen):
+        if chosen and not late:
+            late.append(await producer.nap.aenqueue("late"))
+        return await write_claims(tr, chosen)
+
+    monkeypatch.setattr(program.engine, "_write_claims", after_another_job)
+    await producer.nap.aenqueue("first", 60)
+    await asyncio.sleep(2)
+
+    assert program.begun == ["first", "late"]
+
+
+@pytest.mark.slow
+@simulated
+async def test_worker_counts_the_slot_of_its_own_claim(site):
+    """No reply of its watch tells of that slot."""
+    program = await Program(site, "w", limit=1).work(slots=3)
+    for number in range(3):
+        await asyncio.sleep(0.3)
+        await program.nap.aenqueue(number, 60)
+    await asyncio.sleep(1)
+
+    assert program.begun == [0]
 
 
 @pytest.mark.slow
