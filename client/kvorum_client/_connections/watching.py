@@ -59,17 +59,11 @@ class WatchConnection(Connection):
     def watch(self, fields: dict[str, object], patience_s: float) -> asyncio.Future[Any]:
         """Send a watch call. The future gives the reply, or TimeoutError if nothing comes for ``patience_s``."""
         sequence, now = self.next_sequence(), self._loop.time()
-        if self.shares_watches:
-            reply = self._call_shared(fields, sequence, now, patience_s)
-        else:
+        if not self.shares_watches:
             message = _WATCH.encode(_WATCH.request(fields), sequence)
             reply = self.call(_WATCH, sequence, message, now=now, patience_s=patience_s)
-        reply.add_done_callback(look_at)
-        return reply
-
-    def _call_shared(
-        self, fields: dict[str, object], sequence: int, now: float, patience_s: float
-    ) -> asyncio.Future[Any]:
+            reply.add_done_callback(look_at)
+            return reply
         assert self._transport is not None
         watch_id = self._abandoned.popitem()[1] if self._abandoned else sequence
         message = _WATCH.encode(_WATCH.request({**fields, "watch_id": watch_id}), sequence)
@@ -119,6 +113,7 @@ class WatchConnection(Connection):
         awaited, self._awaited = self._awaited, {}
         for reply in awaited:
             reply.set_exception(problem())
+            look_at(reply)
 
     def data_received(self, data: bytes) -> None:
         """Spare the scanner's walk if the bytes are exactly one reply."""

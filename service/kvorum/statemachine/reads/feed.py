@@ -8,6 +8,7 @@ whoever follows the changes is a position in them, and reads on from there, on a
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right
+from itertools import chain
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -92,32 +93,30 @@ class Commits:
         self.after, self.upto = after, upto
         count = len(keys)
         if count > 1 and len(set(versions)) < count:
-            order = sorted(range(count), key=lambda place: (versions[place], keys[place], place not in clears))
-            keys, kinds = [keys[place] for place in order], [kinds[place] for place in order]
+            order = sorted(range(count), key=[*zip(versions, keys, map(_CLEAR.__ne__, kinds), strict=True)].__getitem__)
+            keys, kinds = [*map(keys.__getitem__, order)], [*map(kinds.__getitem__, order)]
             clears = {new: clears[old] for new, old in enumerate(order) if old in clears} if clears else clears
         self.versions, self.keys, self.kinds, self._clears = versions, keys, kinds, clears
         self.encoded: list[bytes | None] = [None] * count
         """For whoever tells many about the same change: what it made of it."""
         single = [place for place in range(count) if place not in clears] if clears else range(count)
         self._places = sorted(single, key=keys.__getitem__)
-        self._ordered = [keys[place] for place in self._places]
+        self._ordered = [*map(keys.__getitem__, self._places)]
         self.size = CHANGE_BYTES * (count + 1) + 2 * sum(map(len, keys))
         """Bytes of memory, about."""
 
     @classmethod
     def joined(cls, parts: Sequence[Commits]) -> Commits:
         """Make one of several that follow each other."""
-        versions = [version for part in parts for version in part.versions]
-        keys = [key for part in parts for key in part.keys]
-        kinds = [kind for part in parts for kind in part.kinds]
-        clears: dict[int, bytes] = {}
-        first = 0
+        versions, keys, kinds, clears = list[int](), list[bytes](), list[int](), dict[int, bytes]()
         for part in parts:
-            clears |= {first + place: end for place, end in part._clears.items()}  # noqa: SLF001 - of the same class
-            first += len(part.keys)
+            clears |= {len(keys) + place: end for place, end in part._clears.items()}  # noqa: SLF001 - of this class
+            versions += part.versions
+            keys += part.keys
+            kinds += part.kinds
         whole = cls(parts[0].after, parts[-1].upto, versions, keys, kinds, clears)
         # Those of each commit are in order, so putting them in order has moved none.
-        whole.encoded = [event for part in parts for event in part.encoded]
+        whole.encoded = [*chain.from_iterable(part.encoded for part in parts)]
         whole.size += sum(map(len, filter(None, whole.encoded)))
         return whole
 
@@ -166,8 +165,7 @@ class Commits:
             first = bisect_right(self.versions, above)
             found = [place for place in found if place >= first]
         if len(ranges.families) > 1:
-            versions, keys = self.versions, self.keys
-            found.sort(key=lambda place: (versions[place], ranges.family(keys[place]), place))
+            found.sort(key=lambda place: (self.versions[place], ranges.family(self.keys[place]), place))
         else:
             found.sort()
         return found
