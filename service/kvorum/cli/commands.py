@@ -37,7 +37,7 @@ PAGE: Final = {
             "The jobs of tasks: enqueue, list, stats, jobs, show, retry, cancel, pause, resume, purge, delete.",
         ),
         "schedules": ("schedules", "The schedules of tasks: list, pause, resume, run, delete."),
-        "queue": ("queues", "Plain queues (kvorum.Queue): list, dead, retry, discard."),
+        "queue": ("queues", "Plain queues (kvorum.Queue), and Celery's: list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),
         "lease": ("leases", "Leases, which expire with their keys unless renewed: grant, renew, revoke, list."),
     },

@@ -1,7 +1,8 @@
-"""``kvorum queue``: the queues that programs keep with ``kvorum.Queue``."""
+"""``kvorum queue``: the queues that programs keep with ``kvorum.Queue``, and those of Celery."""
 
 from __future__ import annotations
 
+import json
 import re
 import time
 from typing import TYPE_CHECKING, Annotated, Any, Final
@@ -15,6 +16,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.target import OUTPUT, Target, url_option
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
+from kvorum_client.celery._inspection import CeleryQueue, Message
 from kvorum_client.recipes.queue import AsyncQueue
 
 if TYPE_CHECKING:
@@ -29,23 +31,25 @@ CHARACTERS: Final = 200
 FRAME: Final = re.compile(r'^  File ".*\n(?: .*\n)*', re.MULTILINE)
 GROUP_MARGIN: Final = re.compile(r"^ +(?:\| |\+-.*)", re.MULTILINE)
 WRONG_PATH: Final = "its path must be that of the programs"
+FOR_CELERY: Final = ", and Celery's queues need --celery"
 COLUMNS: Final = ("name", "waiting", "delayed", "running", "dead", "done", "workers", "oldest_s")
 
 Name = Annotated[str, typer.Argument(help="The name of the queue.")]
 Ids = Annotated[list[str] | None, typer.Argument(help="The ids of dead letters, as kvorum queue dead prints them.")]
 All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
+Celery = Annotated[bool, typer.Option("--celery", help="Use Celery's queues. The URL is that of the broker.")]
 _URL: Final = url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")
 BY_URL: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
 
 
 @command("queue list", BY_URL)
-async def list_queues(keys: ProgramKeys) -> None:
-    """List the plain queues, each with its jobs by state, its workers, and the age of its first waiting job."""
+async def list_queues(keys: ProgramKeys, celery: Celery = False) -> None:
+    """List the queues, each with its jobs by state, its workers, and the age of its first waiting job."""
     keys.target.must_exist()
-    rows = []
+    rows, kind = [], CeleryQueue if celery else AsyncQueue
     async with keys.database() as db:
-        for name in await AsyncQueue.names(db):
-            *counts, oldest = await AsyncQueue(db, name).stats()
+        for name in await kind.names(db):
+            *counts, oldest = await kind(db, name).stats()
             age = None if oldest is None else round(max(time.time() - oldest.due_at, 0), 1)
             rows.append((name, *counts, age))
     if keys.target.json:
@@ -53,7 +57,7 @@ async def list_queues(keys: ProgramKeys) -> None:
     elif rows:
         print_table(rows)
     else:
-        note(f"there is no queue at this URL; {WRONG_PATH}")
+        note(f"there is no queue at this URL; {WRONG_PATH}{'' if celery else FOR_CELERY}")
 
 
 @command("queue dead", BY_URL)
@@ -61,20 +65,23 @@ async def dead(
     keys: ProgramKeys,
     name: Name,
     limit: Annotated[int, typer.Option(help="List at most this many dead letters. 0 means all.", min=0)] = 100,
+    celery: Celery = False,
 ) -> int:
     """
     List dead letters, which are jobs whose last attempt has failed.
 
     Each line has the id, the attempts, the value and the error. JSON output has the whole value and the traceback.
+
+    A Celery message's value is the name and id of its task.
     """
     keys.target.must_exist()
     letters: list[dict[str, Any]] = []
     async with keys.database() as db:
-        async for job in _dead_letters(await _existing(db, name)):
+        async for job in _dead_letters(await _existing(db, name, celery=celery)):
             if 0 < limit == len(letters):
                 note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
                 break
-            value = keys.decode(job.id, job.value).get("value", job.value)
+            value = json.loads(job.value) if celery else keys.decode(job.id, job.value).get("value", job.value)
             shown = for_json(Encoding.TEXT, value=value) if isinstance(value, bytes) else {"value": value}
             letters.append({"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error} | shown)
     if keys.target.json:
@@ -85,23 +92,23 @@ async def dead(
 
 
 @command("queue retry", BY_URL)
-async def retry(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
+async def retry(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False, celery: Celery = False) -> int:
     """Requeue dead letters. The exit code is 3 if one of them does not exist."""
-    return await _unbury(keys, name, ids or [], every=every, again=True)
+    return await _unbury(keys, name, ids or [], every=every, again=True, celery=celery)
 
 
 @command("queue discard", BY_URL)
-async def discard(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
+async def discard(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False, celery: Celery = False) -> int:
     """Delete dead letters. The exit code is 3 if one of them does not exist."""
-    return await _unbury(keys, name, ids or [], every=every, again=False)
+    return await _unbury(keys, name, ids or [], every=every, again=False, celery=celery)
 
 
-async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, again: bool) -> int:
+async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, again: bool, celery: bool) -> int:
     if bool(ids) == every:
         usage_error("give the ids of dead letters, or --all")
     keys.target.must_exist()
     async with keys.database() as db:
-        queue, count = await _existing(db, name), 0
+        queue, count = await _existing(db, name, celery=celery), 0
         for job_id in ids or [job.id async for job in _dead_letters(queue)]:
             if await (queue.retry if again else queue.discard)(job_id):
                 count += 1
@@ -111,14 +118,15 @@ async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, 
     return ExitCode.NO_KEY if count < len(ids) else ExitCode.DONE
 
 
-async def _existing(db: AsyncDatabase, name: str) -> AsyncQueue:
-    if name not in (names := await AsyncQueue.names(db)):
+async def _existing(db: AsyncDatabase, name: str, *, celery: bool) -> AsyncQueue | CeleryQueue:
+    kind = CeleryQueue if celery else AsyncQueue
+    if name not in (names := await kind.names(db)):
         hint = f"it has {cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
         fail(f"there is no queue {name!r} at this URL; {hint}", ExitCode.NO_KEY)
-    return AsyncQueue(db, name)
+    return kind(db, name)
 
 
-async def _dead_letters(queue: AsyncQueue) -> AsyncIterator[Job]:
+async def _dead_letters(queue: AsyncQueue | CeleryQueue) -> AsyncIterator[Job | Message]:
     after = None
     while page := await queue.dead(after=after, limit=PAGE):
         for job in page:
@@ -150,5 +158,9 @@ def print_table(rows: Sequence[tuple[Any, ...]]) -> None:
     table = Table("queue", *COLUMNS[1:-1], "oldest", box=None, pad_edge=False)
     for name, *counts, age in rows:
         shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in name)
-        table.add_row(Text(shown), *(f"{count:,}" for count in counts), "-" if age is None else f"{age:,} s")
+        table.add_row(
+            Text(shown),
+            *("-" if count is None else f"{count:,}" for count in counts),
+            "-" if age is None else f"{age:,} s",
+        )
     console().print(table)

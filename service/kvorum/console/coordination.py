@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import keys, tree, values
 from kvorum.console.question import invalid
 from kvorum_client._api.inspection import Inspector
+from kvorum_client.celery._inspection import COUNTERS, CeleryQueue
 from kvorum_client.database import AsyncDatabase
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.database._aio.leases import ELECTION, LOCK, LOCKS, SEMAPHORE, SUBSCRIPTION
@@ -34,6 +35,11 @@ SEARCHED_FOLDERS: Final = 60
 SEARCHED_NAMES: Final = 200
 """Of each of them, plain keys included."""
 
+_QUEUE_KINDS: Final[dict[tuple[str, ...], type[AsyncQueue | CeleryQueue]]] = {
+    (QUEUES,): AsyncQueue,
+    COUNTERS: CeleryQueue,
+}
+"""By what stands between a subspace and the names of its queues."""
 _KINDS: Final = {
     LOCK.end_of_name: "lock",
     SEMAPHORE.end_of_name: "semaphore",
@@ -114,24 +120,27 @@ async def find_queues(question: Question) -> dict[str, Any]:
         return [step for step in folders[:limit] if step.type == "str"]
 
     for folder in waiting:
-        home = tree.Folder(Subspace(prefix=folder.prefix).pack(QUEUES))
-        where = tree.path_of_folder(folder, question.home)
-        named = await below(home, QUEUES_MAX - len(found))
-        found += [{"queue": step.place.id, "name": step.shown()["name"], "path": where} for step in named]
-        tasks = tree.Folder(Subspace(prefix=folder.prefix).pack(TASKS))
+        space, where = Subspace(prefix=folder.prefix), tree.path_of_folder(folder, question.home)
+        for stem in _QUEUE_KINDS:
+            named = await below(tree.Folder(space.pack(stem)), QUEUES_MAX - len(found))
+            more = {"path": where, "celery": stem == COUNTERS}
+            found += [{"queue": step.place.id, "name": step.shown()["name"], **more} for step in named]
+        tasks = tree.Folder(space.pack(TASKS))
+        homes = {tasks, *(tree.Folder(space.pack(stem[0])) for stem in _QUEUE_KINDS)}
         if (span := tree.within(spans, *tasks.span)) and (await question.inspector.keys(*span[0], version, 1))[0]:
             apps.append({"app": tasks.id, "path": where})
         room = min(SEARCHED_FOLDERS - len(waiting), SEARCHED_FOLDERS // 3)
-        waiting += [step.place for step in await below(folder, room) if step.place not in {home, tasks}]
+        waiting += [step.place for step in await below(folder, room) if step.place not in homes]
     return {"queues": found, "apps": apps, "complete": is_complete}
 
 
-def _queue(question: Question, name: object) -> AsyncQueue:
+def _queue(question: Question, name: object) -> AsyncQueue | CeleryQueue:
     """The queue that is stored in the folder of this id."""
     elements = unpack(question.folder(name).prefix) if isinstance(name, str) and name.startswith("t") else ()
-    if elements[-2:-1] != (QUEUES,) or not isinstance(elements[-1], str) or not elements[-1]:
-        invalid("There is no such queue.")
-    return AsyncQueue(AsyncDatabase(question.client, Subspace(elements[:-2]), CODECS["bytes"]), elements[-1])
+    for stem, kind in _QUEUE_KINDS.items():
+        if elements[(start := -len(stem) - 1) : -1] == stem and isinstance(elements[-1], str) and elements[-1]:
+            return kind(AsyncDatabase(question.client, Subspace(elements[:start]), CODECS["bytes"]), elements[-1])
+    return invalid("There is no such queue.")
 
 
 @contextlib.contextmanager
@@ -156,21 +165,22 @@ async def queue(question: Question) -> dict[str, Any]:
 async def dead_letters(question: Question) -> dict[str, Any]:
     """A page of the dead letters of a queue."""
     with readable():
-        jobs = await _queue(question, question.text("queue")).dead(
-            after=question.text("from") or None, limit=LETTERS_MAX
-        )
+        found = _queue(question, question.text("queue"))
+        jobs = await found.dead(after=question.text("from") or None, limit=LETTERS_MAX)
+    celery = isinstance(found, CeleryQueue)
     rows = [
         {
             "id": job.id,
             "attempts": job.attempt,
             "due_at": job.due_at,
             "error": job.error,
-            **values.preview(job.value, question.cbor),
+            **({"task": json.loads(job.value)} if celery else values.preview(job.value, question.cbor)),
         }
         for job in jobs
     ]
     path = tree.path_of_folder(question.folder(question.text("queue")), question.home)
-    return {"path": path[:-2] + path[-1:], "rows": rows, "next": jobs[-1].id if len(jobs) == LETTERS_MAX else None}
+    following = jobs[-1].id if len(jobs) == LETTERS_MAX else None
+    return {"path": path[: -3 if celery else -2] + path[-1:], "celery": celery, "rows": rows, "next": following}
 
 
 async def retry(question: Question) -> dict[str, Any]:

@@ -12,6 +12,7 @@ from urllib.parse import quote
 
 from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_client import KeyValue, KvorumError
+from kvorum_client.celery import _inspection, _stored
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.recipes import jobs
 from kvorum_client.subspace import Subspace
@@ -100,9 +101,10 @@ class Figures:
             *path, marker = unpack(home)
         except ValueError:  # no key of `kvorum.connect`
             return
-        labels = {"subspace": "/".join(map(_part, path)), "kind": "tasks" if marker == TASKS else "queue"}
+        kinds: dict[object, str] = {TASKS: "tasks", jobs.QUEUES: "queue"}
+        labels = {"subspace": "/".join(map(_part, path)), "kind": kinds.get(marker, "celery")}
         with self._readable():
-            read = self._tasks if marker == TASKS else self._plain_queues
+            read = {"tasks": self._tasks, "queue": self._plain_queues, "celery": self._celery}[labels["kind"]]
             async for _ in read(Subspace(tuple(path)), labels):
                 yield True
 
@@ -134,6 +136,19 @@ class Figures:
             yield
         for each in await store.schedules(tr):
             self._schedule(labels | {"queue": str(each.queue)}, each.name, last=each.last_at, next=each.next_at)
+            yield
+
+    async def _celery(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
+        store = _stored.Store(space / _inspection.COUNTERS[0], cast("Transaction", self._reads))
+        await store.check_format()
+        workers, stem = await store.workers(), space.pack(_inspection.COUNTERS)
+        async for name in self._names(stem, lambda key: unpack(key, len(stem))[0]):
+            if self._has_room("queue"):
+                with self._readable():
+                    found = await store.survey(name)
+                    stats = {"waiting": found.waiting, "running": found.held, "dead": found.aside}
+                    more = {"oldest_due_at": found.oldest_at, "workers": workers[name]}
+                    self._queue(labels | {"queue": name}, stats | more)
             yield
 
     async def _plain_queues(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
@@ -168,14 +183,16 @@ class Figures:
             self._schedule(labels, unpack(key, start)[1], last=json.loads(value)["last"])
 
     def _queue(self, labels: dict[str, str], stats: dict[str, Any]) -> None:
+        """A figure that this kind of queue lacks gets no series."""
         now = time.time()
-        self.samples += [
-            *(("kvorum_queue_jobs", labels | {"state": state}, float(stats[state])) for state in STATES),
-            ("kvorum_queue_finished_total", labels, float(stats["done"])),
+        samples = [
+            *(("kvorum_queue_jobs", labels | {"state": state}, stats.get(state)) for state in STATES),
+            ("kvorum_queue_finished_total", labels, stats.get("done")),
             ("kvorum_queue_oldest_job_age_seconds", labels, max(0.0, now - (stats["oldest_due_at"] or now))),
             ("kvorum_queue_workers", labels, stats["workers"]),
-            ("kvorum_queue_paused", labels, stats["paused"]),
+            ("kvorum_queue_paused", labels, stats.get("paused")),
         ]
+        self.samples += [(name, of, float(value)) for name, of, value in samples if value is not None]
 
     def _schedule(self, labels: dict[str, str], name: object, **times: float | None) -> None:
         if isinstance(name, str) and self._has_room("schedule"):

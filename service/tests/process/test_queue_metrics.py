@@ -12,6 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 import kvorum
 from tests.process.console_page import command, started, user
 from tests.process.metrics_page import PAGE, documented, exported
+from tests.support.stored_celery import broker
 from tests.support.stored_tasks import busy_app
 from tests.support.waiting import eventually
 
@@ -129,6 +130,27 @@ async def test_queues_are_found_in_any_subspace_and_forgotten_when_deleted(make_
         await scrape(node, lambda page: page.by(AGE, "subspace", kind="tasks").get("t/[b'\\xff']/[7]", 0) > 0)
         await root.clear("t")
         await scrape(node, lambda page: page.waiting().keys() == {"", "a/b", "a%2Fb"})
+
+
+async def test_queues_of_celery_are_counted_without_a_worker(make_cluster):
+    """Also those that appear after the first scrape. Replies get no series, and a later format costs only itself."""
+    _, node = await started(make_cluster)
+    async with connect(node) as root:
+        db, began = root.with_codec("bytes"), time.time()
+        await (db / "shop").set_many(broker("mail", began - 1000))
+        page = await scrape(node, lambda page: page.waiting())
+        assert page.by(JOBS, "state", kind="celery", subspace="shop") == {"waiting": 2, "running": 1, "dead": 2}
+        assert 1000 <= page.by(AGE, "queue")["mail"] <= time.time() - began + 1000
+        assert page.by("kvorum_queue_workers", "queue") == {"mail": 0}
+        assert page.by("kvorum_queue_finished_total", "queue") == {}
+
+        await (db / ("t", 7)).set_many(broker("mail", began, aside=1001))
+        await db.set(("t", 7, "kvorum.celery", "consumer", "w", "alive"), b'["mail"]')
+        await (db / "later").set_many(broker("mail", began) | {("kvorum.celery", "format"): b"2"})
+        page = await scrape(node, lambda page: page.by(OMITTED, "reason")["unreadable"] == 1)
+
+    assert page.by(JOBS, "subspace", state="dead") == {"shop": 2, "t/[7]": 1000}
+    assert page.by("kvorum_queue_workers", "subspace") == {"shop": 0, "t/[7]": 1}
 
 
 async def test_limit_is_shared_and_what_is_left_out_is_counted(make_cluster):

@@ -1304,6 +1304,30 @@ tests:
               description: The queue bad in db/kv/shop has 3 dead letters.
               runbook_url: docs/operations/runbooks.md#kvorumqueuedeadletters
 
+  # A queue of Celery has no series for pauses: one message is set aside, and a dead worker holds another.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-0", subspace="shop", kind="celery", queue="mail", state="dead"}', values: 1x9}
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-0", subspace="shop", kind="celery", queue="mail", state="running"}', values: 1x9}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="celery", queue="mail"}', values: 0x9}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: KvorumQueueDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: celery, queue: mail}
+            exp_annotations:
+              summary: jobs have failed for good
+              description: The queue mail in db/kv/shop has 1 dead letters.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuedeadletters
+      - eval_time: 6m
+        alertname: KvorumQueueWithoutWorkers
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: celery, queue: mail}
+            exp_annotations:
+              summary: a queue has jobs and no worker
+              description: No worker takes the jobs of mail in db/kv/shop.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuewithoutworkers
+
   # KvorumScheduleLate: One stands still; one goes on, although a node lags; one is not due yet.
   - interval: 1m
     input_series:

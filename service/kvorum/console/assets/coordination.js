@@ -68,13 +68,14 @@ export function queuesView({ folder }, signal) {
     queues.length
       ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
           queues.map((each) => queueRow(each, stats.get(each.queue))))
-      : empty("No queues", "A program creates a queue with kvorum.Queue(db, name)."),
+      : empty("No queues", "A program creates a queue with kvorum.Queue(db, name). Celery's queues appear here too."),
+    queues.some((each) => each.celery) && h("p.muted.foot", "For Celery, Running counts the messages that workers hold, including prefetched tasks and countdowns."),
     apps.length > 0 && h("p.muted.foot", "The queues of tasks have ", h("a", { href: link("tasks", { folder }) }, "a view of their own"), "."),
     !complete && h("p.muted.foot", "Some subspaces were not searched. If you miss a queue, open its subspace under Keys."));
   return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed permanently."), loaded(found, draw)] };
 }
 
-function queueRow({ queue, name, path }, stats) {
+function queueRow({ queue, name, path, celery }, stats) {
   const { oldest, ...counts } = stats?.data ?? {};
   const letters = link("dead-letters", { queue });
   return {
@@ -82,14 +83,14 @@ function queueRow({ queue, name, path }, stats) {
     class: stats?.error && "stale",
     cells: [
       [
-        h("a.entry", { href: letters }, h("strong", h("bdi", name))),
+        h("div.tools", h("a.entry", { href: letters }, h("strong", h("bdi", name))), celery && badge("neutral", "Celery")),
         h("div.muted", names(path)),
         stats?.error && h("div.muted", "stale: " + stats.error.text),
       ],
       count(counts.waiting),
-      oldest ? [duration(oldest.age_s + stats.age()), h("div.short", preview(oldest))] : "–",
+      oldest ? [duration(oldest.age_s + stats.age()), !celery && h("div.short", preview(oldest))] : "–",
       count(counts.delayed), count(counts.running),
-      counts.workers === 0 && counts.waiting > 0 ? badge("warning", "none") : count(counts.workers),
+      counts.workers === 0 && counts.waiting + counts.running > 0 ? badge("warning", "none") : count(counts.workers),
       count(counts.done),
       counts.dead ? h("a.badge.critical", { href: letters }, count(counts.dead), " dead") : count(counts.dead),
     ],
@@ -103,6 +104,7 @@ export function deadLettersView(fields, signal) {
     await letters.load();
     return found ? done : "Somebody else has retried or discarded this dead letter.";
   }
+  const subject = (job) => (job.task ? h("bdi.preview", job.task.task || "unknown task") : preview(job));
   const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, (error) => notify(error.text));
   const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "The jobs on this page will run again."), async () => {
     for (const job of jobs) await ask("retry", { queue: fields.queue, id: job.id });
@@ -110,27 +112,27 @@ export function deadLettersView(fields, signal) {
     return "The jobs are back in their queue.";
   });
   const discard = (job) => confirm("Discard this job?", "Discard",
-    [h("p", "The job will be deleted, and will never run."), h("p.value-box", preview(job))],
+    [h("p", "The job will be deleted, and will never run."), h("p.value-box", subject(job))],
     () => take("discard", job, "The job was discarded."));
   const row = (job) => ({
     key: job.id,
     cells: [
-      [preview(job), h("div.mono.muted", job.id)],
-      h("details", h("summary", h("bdi", job.error?.split("\n").at(-1) || "no reason was given")), h("pre.trace", job.error)),
+      [subject(job), h("div.mono.muted", job.task?.id || job.id)],
+      job.task ? h("bdi", job.error) : h("details", h("summary", h("bdi", job.error?.split("\n").at(-1) || "no reason was given")), h("pre.trace", job.error)),
       count(job.attempts),
-      `${duration(Date.now() / 1000 - job.due_at)} ago`,
+      job.due_at ? `${duration(Date.now() / 1000 - job.due_at)} ago` : "–",
       h("div.tools.end", action("Retry", () => retry(job)), action("Discard", () => discard(job), { class: "danger" })),
     ],
   });
-  const draw = ({ rows, next, path }) => [
+  const draw = ({ rows, next, path, celery }) => [
     h("ol.breadcrumbs", { "aria-label": "Place" }, h("li", h("a", { href: link("queues") }, "Queues")), h("li", names(path))),
     card(null, null,
       rows.length
-        ? table(["Job.title.job", "Error.grow", "Attempts.num", "Due.num", "Actions.num.bare"], rows.map(row))
+        ? table(["Job.title.job", "Error.grow", celery ? "Workers lost.num" : "Attempts.num", celery ? "Set aside.num" : "Due.num", "Actions.num.bare"], rows.map(row))
         : empty("No dead letters", "No job of this queue has failed permanently."),
       pager("dead-letters", fields, next)),
   ];
-  const hint = () => `Jobs whose last attempt has failed.${state.editing ? "" : " Allow edits to retry them."}`;
+  const hint = () => `${letters.data?.celery ? "Messages that Celery's broker has set aside" : "Jobs whose last attempt has failed"}.${state.editing ? "" : " Allow edits to retry them."}`;
   const tools = () => letters.data?.rows.length > 1 && action("Retry this page", () => retryAll(letters.data.rows));
   return { main: letters, draw: () => [heading("Dead letters", hint(), tools()), loaded(letters, draw)] };
 }

@@ -69,7 +69,7 @@ export function section(view, request, fields, signal, draw, asked = { from: Num
   let list = app && watch();
   const here = () => ({ ...fields, app, from: null, queue: null });
   const tab = (name, title, current, to) => h("li", h("a", { href: link(name, { ...here(), ...to }), "aria-current": current ? "page" : null }, title));
-  const none = () => card(null, null, empty("No tasks", "A program defines tasks with kvorum.Tasks()."));
+  const none = () => card(null, null, empty("No tasks", "A program defines tasks with kvorum.Tasks(). Celery's tasks are under Queues."));
   return {
     get main() { return list ?? search; },
     draw: () => [
