@@ -288,23 +288,23 @@ class Line:
         """
         if monotonic() > self._looked_at + STALE_S:
             return
+        watch = self._watch = self._watch or self._client.watch(ranges=self._ranges, from_version=self._heads.version)
         news: set[bytes] = set()
-        while not await self._follow(news, WATCH_WAIT_S):
+        while not await self._follow(watch, news, WATCH_WAIT_S):
             pass
         self._dry = set()
         until = monotonic() + self._patience_s * self._random.uniform(0.5, 1)
         while news and (left_s := until - monotonic()) >= PATIENCE_S_MIN:
-            await self._follow(news, left_s)
+            await self._follow(watch, news, left_s)
         self._is_current = True
 
-    async def _follow(self, news: set[bytes], wait_s: float) -> bool:
+    async def _follow(self, watch: Watch, news: set[bytes], wait_s: float) -> bool:
         """Apply the next changes. ``news`` has the keys that are worth a look; returns whether there are any."""
         heads = self._heads
         if self._claim and self._claim.committed_version == heads.version + 1:  # nobody else has written in between
             changes, heads.version = writes_in(self._claim, heads.spans), heads.version + 1
         else:
-            self._watch = self._watch or self._client.watch(ranges=self._ranges, from_version=heads.version)
-            events, heads.version = await self._watch.poll(self._ranges, heads.version, wait_s)
+            events, heads.version = await watch.poll(self._ranges, heads.version, wait_s)
             changes = [(event.key, event.value) for event in events if event.type != "clear"]
             if len(changes) < len(events) or len(events) > 2 * WINDOW_MAX:  # reading the heads anew is cheaper
                 heads.forget()
