@@ -1,4 +1,4 @@
-"""The broker's keys, and what needs no kombu. DESIGN.md beside this file lists the keys."""
+"""The broker's keys, and what needs no kombu. docs/formats/celery.md lists the keys."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client.errors import KvorumError
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -106,7 +107,7 @@ class Store:
         waiting = []
         for each in entries:
             why = each.why or (f"{each.deaths} workers died while they held it" if each.deaths >= DEATHS_MAX else "")
-            entry = each._replace(why=why, redelivered=True)
+            entry = each._replace(why=why, at=wall()) if why else each
             self.tr.set(self.key(entry, "aside" if why else "waiting"), entry.value(), ttl_s=entry.ttl)
             waiting += [] if why else [entry]
         self._arrived(waiting)
@@ -121,6 +122,14 @@ class Store:
         for entry in entries:
             self.tr.delete(self.key(entry, state, consumer))
         self.count(entries, state, -1)
+
+    def hold(self, entries: list[Entry], consumer: str) -> None:
+        """Claim waiting messages that were read. Of two consumers that do so, one conflicts."""
+        self.remove(entries, "waiting")
+        self.count(entries, "held", 1)
+        for entry in entries:
+            self.tr.add_read_conflict_key(self.key(entry, "waiting"))
+            self.tr.set(self.key(entry, "held", consumer), entry.value())
 
     def count(self, entries: Iterable[Entry], state: str, sign: int) -> None:
         """Change the counters. Temporary queues have none."""
@@ -161,19 +170,22 @@ class Store:
         if drop:
             self.tr.delete(self.space.pack(("body", entry.id)))
         else:
-            self.give_back([entry._replace(deaths=0, why="")])
+            self.give_back([entry._replace(deaths=0, why="", redelivered=True, at=wall())])
         return True
 
     async def purge(self, queue: str, *, full: bool) -> int:
         """Delete a `PAGE` of waiting messages. A full store takes only deletes: its counter is wrong until the end."""
-        entries = await self.entries(*self.space.range(("queue", queue, READY)))
-        for entry in entries:
+        span = self.space.range(("queue", queue, READY))
+        entries = [self.entry(*row) for row in await self.tr.snapshot.get_range(*span, limit=PAGE, reverse=True)]
+        for entry in entries:  # from the end, where no consumer claims
+            self.tr.add_read_conflict_key(self.key(entry, "waiting"))
             self.tr.delete(self.key(entry, "waiting"))
             self.tr.delete(self.space.pack(("body", entry.id)))
-        if len(entries) < PAGE:
-            self.tr.delete(self.space.pack(("count", queue, "waiting")))
-        elif not full:
+        if not full:
             self.count(entries, "waiting", -1)
+        if len(entries) < (PAGE if full else 1):
+            self.tr.add_read_conflict_range(*span)
+            self.tr.delete(self.space.pack(("count", queue, "waiting")))
         return len(entries)
 
 

@@ -1,0 +1,156 @@
+"""What the broker promises to Celery's workers."""
+
+import os
+import signal
+import time
+
+import psutil
+import pytest
+from kombu.exceptions import OperationalError
+
+from kvorum_client.celery import _urls
+from kvorum_client.celery._stored import DEATHS_MAX, Store
+
+MORE = """
+@app.task(acks_late=True)
+def hog(seconds):
+    note("begin hog")
+    ctypes.PyDLL(None).sleep(seconds)
+
+@app.task(acks_late=True, reject_on_worker_lost=True)
+def killer():
+    note("begin killer")
+    os._exit(1)
+
+@app.task(bind=True, acks_late=True)
+def stubborn(self):
+    from celery.exceptions import Reject
+    note("begin stubborn")
+    if (HERE / "notes").read_text().count("stubborn") < 8:
+        raise Reject(requeue=True)
+"""
+
+
+def survey(site, queue="celery"):
+    with site.app.connection() as connection:
+        return connection.transport.link.call(lambda store: Store.survey(store, queue))[:3]
+
+
+def keepers(worker):
+    children = psutil.Process(worker.pid).children()
+    return [each for each in children if each.status() != "zombie" and "_keeper" in " ".join(each.cmdline())]
+
+
+@pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
+def test_a_worker_runs_tasks_obeys_and_reports(site, pool):
+    """Countdowns raise the prefetch. A warm shutdown acks what has run, and gives back the rest."""
+    events = []
+    with site.app.connection() as connection:
+        receiver = site.app.events.Receiver(connection, handlers={"*": lambda event: events.append(event["type"])})
+        with receiver.consumer_context(wakeup=False) as (listening, *_):
+            worker = site.worker(pool, "-E", "--prefetch-multiplier=1", mingle=pool == "gevent")
+            later = [site.task("mark", number).apply_async(countdown=3600) for number in range(5)]
+            site.until(lambda: site.app.control.ping([worker.name], timeout=1))
+            site.app.control.revoke("unwanted", reply=True, destination=[worker.name], timeout=60)
+            site.task("mark", "unwanted").apply_async(task_id="unwanted")
+            site.task("held", "a").delay()
+            site.until(lambda: site.notes("begin"))
+            assert len(site.app.control.inspect([worker.name], timeout=60).scheduled()[worker.name]) == len(later)
+            assert len(keepers(worker)) == (pool != "prefork")
+            os.kill(worker.pid, signal.SIGTERM)
+            site.release("a")
+            while not {"worker-online", "task-started", "task-revoked", "worker-offline"} <= {*events}:
+                listening.drain_events(timeout=60)
+    site.until(lambda: survey(site) == (5, 0, 0))
+    assert site.notes("begin") == ["a"]
+
+
+def test_a_task_that_holds_the_gil_keeps_its_message(url, make_site):
+    """The keeper is replaced, outlasts Ctrl-C, and ends the lease when its worker is killed."""
+    site = make_site(url, MORE, broker_transport_options={"lease": 3})
+    worker = site.worker("solo")
+    [first] = site.until(lambda: keepers(worker))
+    first.kill()
+    [keeper] = site.until(lambda: [each for each in keepers(worker) if each != first])
+    keeper.send_signal(signal.SIGINT)
+    site.until(keeper.net_connections)
+    assert url not in " ".join(keeper.cmdline())
+    alive = [key for key in _urls.database(url).keys("consumer") if key[-1] == "alive"]
+    with _urls.database(url).watch(alive[0]) as changes:
+        site.task("hog", 5).delay().get(60)
+        with pytest.raises(TimeoutError):
+            changes.next(0.1)
+    site.task("held", "a").delay()
+    site.until(lambda: "a" in site.notes("begin"))
+    assert keepers(worker) == [keeper]
+    os.kill(worker.pid, signal.SIGKILL)
+    site.worker("solo")
+    site.until(lambda: site.notes("begin") == ["hog", "a", "a"])
+    site.until(lambda: not keeper.is_running() or keeper.status() == "zombie")
+
+
+def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
+    """A task that asks to be requeued is not."""
+    site = make_site(url, MORE)
+    site.task("killer").delay()
+    stubborn = site.task("stubborn").delay()
+    with site.app.connection() as connection:
+        connection.Producer().publish([[], {}, {}], routing_key="celery", headers={"task": "jobs.add"})  # no id
+    source = "from billiard import pool; pool.LOST_WORKER_TIMEOUT = 0.1\napp.conf.worker_lost_wait = 0.1\n"
+    with (site.directory / "jobs.py").open("a") as jobs:
+        jobs.write(source)
+    site.worker("prefork")
+    stubborn.get(60)
+    site.until(lambda: survey(site) == (0, 0, 2), timeout_s=120)
+    assert site.notes("begin").count("killer") == DEATHS_MAX
+
+
+def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
+    """With ``worker_disable_prefetch``."""
+    site = make_site(url, worker_disable_prefetch=True)
+    for name in "abc":
+        site.task("held", name).delay()
+    worker = site.worker("threads")
+    site.until(lambda: len(site.notes("begin")) == 2)
+    assert site.app.control.ping([worker.name], timeout=60)
+    assert survey(site) == (1, 2, 0)
+    site.release("a")
+    site.until(lambda: "c" in site.notes("begin"))
+
+
+def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site):
+    """It stands still beyond its lease, until they are due."""
+    site = make_site(url, broker_transport_options={"lease": 2})
+    worker = site.worker("threads")
+    site.task("mark", "late").apply_async(countdown=4)
+    due = time.monotonic() + 4
+    site.until(lambda: "received" in worker.text)
+    os.kill(worker.pid, signal.SIGSTOP)
+    with site.app.connection() as other:
+        site.until(lambda: other.default_channel.basic_get("celery", no_ack=True))
+    time.sleep(max(0, due - time.monotonic()))
+    os.kill(worker.pid, signal.SIGCONT)
+    site.task("mark", "next").delay().get(60)
+    assert site.notes("begin") == ["next"]
+
+
+def test_an_outage_is_a_pause(own_node, make_site):
+    """It is longer than the lease and the timeout. A chain goes on, a caller fails, and a new worker waits."""
+    options = {"broker_transport_options": {"lease": 3}, "task_ignore_result": True, "broker_connection_timeout": 0.1}
+    site = make_site(f"{own_node.url}/app?timeout=2", **options)
+    first = site.worker("threads", "-E")
+    (site.task("held", "a") | site.task("mark", "next", immutable=True)).delay()
+    site.task("held", "b").delay()
+    site.until(lambda: len(site.notes("begin")) == 2)
+    own_node.nodes[0].kill()
+    site.release("a")
+    second = site.worker("solo", wait=False)
+    with pytest.raises(OperationalError):
+        site.task("mark", "refused").delay()
+    site.until(lambda: "Cannot connect" in second.text)
+    own_node.nodes[0].start()
+    site.until(lambda: "next" in site.notes("begin") and second.name in site.notes("ready"))
+    site.release("b")
+    site.until(lambda: survey(site) == (0, 0, 0))
+    assert sorted(site.notes("begin")) == ["a", "b", "next"]
+    assert "Connection to broker lost" not in first.text

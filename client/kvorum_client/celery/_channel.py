@@ -1,0 +1,231 @@
+"""kombu's channel: declares, publishes, consumes and acks."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import os
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kombu.transport import base, virtual
+
+from kvorum_client import QuotaExceededError
+from kvorum_client.celery import _casts, _publishing
+from kvorum_client.celery._line import Line
+from kvorum_client.celery._link import Link, log, workers
+from kvorum_client.celery._stored import PAGE, READY, Entry, Store
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+TEMPORARY_S: Final = 7 * 86400
+"""How long the keys of a temporary queue last, unless it has ``expires``."""
+TEMPORARY_S_MIN: Final = 300
+
+
+class QoS(virtual.QoS):
+    """Only has the prefetch count. The channel knows what is held."""
+
+    restore_at_shutdown = False
+
+
+class Channel(virtual.Channel):
+    """``self.connection`` is the transport."""
+
+    QoS, supports_fanout, body_encoding = QoS, True, None
+    from_transport_options = ("deadletter_queue",)
+
+    def __init__(self, connection: Any, **options: Any) -> None:
+        super().__init__(connection, **options)
+        self._qos = QoS(self)
+        self.held: dict[str, Entry] = {}
+        self.killers: set[str] = set()
+        """The tags of messages whose child process has died."""
+        self._ends: dict[str, list[Callable[[], object]]] = {}
+
+    @property
+    def takes_one(self) -> bool:
+        """Whether messages are claimed one by one: with ``worker_disable_prefetch``, or if nobody asked for more."""
+        return "can_consume" in vars(self.qos) or not (workers or self.qos.prefetch_count)
+
+    def prepare_queue_arguments(self, arguments: Any, **options: Any) -> Any:
+        return base.to_rabbitmq_queue_arguments(arguments, **options)
+
+    def _new_queue(self, queue: str, *, auto_delete: bool = False, arguments: Any = None, **_: Any) -> None:
+        ttl = max((arguments or {}).get("x-expires", 0) / 1000 or TEMPORARY_S, TEMPORARY_S_MIN)
+        self.connection.ttls[queue] = ttl if auto_delete or queue.endswith(".pidbox") else None
+
+    def _size(self, queue: str) -> int:
+        if self.connection.ttls.get(queue):
+            return self.connection.link.call(lambda store: store.tr.count(*store.space.range(("queue", queue, READY))))
+        return self.connection.link.call(lambda store: store.number(queue, "waiting"))
+
+    def queue_bind(
+        self, queue: str, exchange: str = "", routing_key: str = "", arguments: Any = None, **_: Any
+    ) -> None:
+        self.state.binding_declare(queue, exchange or "amq.direct", routing_key or "", arguments)
+        if self.typeof(exchange).type != "fanout":
+            self.connection.link.call(self._binder(queue))
+
+    def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:  # noqa: FBT001, FBT002
+        declared = super().queue_declare(queue, passive, **options)
+        if not passive and self.connection.ttls[declared[0]] and not declared[0].endswith(".pidbox"):
+            self.connection.link.call(self._binder(declared[0]))  # so that senders without an exchange learn the TTL
+        return declared
+
+    def _bindings(self, queue: str) -> dict[tuple[str, ...], bytes]:
+        ttl = self.connection.ttls.get(queue)
+        rows: dict[tuple[str, ...], Any] = {("binding", "", queue, queue): None} if ttl else {}
+        for exchange, key, arguments in self.state.queue_bindings(queue):
+            if (kind := self.typeof(exchange)).type != "fanout":
+                rows["binding", exchange, key, queue] = kind.prepare_bind(queue, exchange, key, arguments)[1]
+        return {key: json.dumps([pattern, ttl]).encode() for key, pattern in rows.items()}
+
+    def _binder(self, queue: str) -> Callable[[Store], Any]:
+        rows, ttl = self._bindings(queue), self.connection.ttls.get(queue)
+
+        async def bind(store: Store) -> None:
+            keys = [*map(store.space.pack, rows)]
+            if ttl or await store.tr.get_many(keys) != [*rows.values()]:
+                for key, value in zip(keys, rows.values(), strict=True):
+                    store.tr.set(key, value, ttl_s=ttl)
+                if not ttl:
+                    store.tr.add(store.space.pack(("count", queue, "held")), 0)
+
+        return bind
+
+    def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", *_: Any, **__: Any) -> None:
+        self.state.binding_delete(queue, exchange, routing_key)
+        self._delete_keys([("binding", exchange, routing_key or "", queue)])
+
+    def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:  # noqa: ARG002, FBT001, FBT002
+        if not (if_empty and self._size(queue)):
+            self._purge(queue)
+            self._delete_keys([*self._bindings(queue), ("queue", queue)], queue)
+            self.state.queue_bindings_delete(queue)
+
+    def _delete_keys(self, keys: list[tuple[str, ...]], queue: str = "") -> None:
+        async def delete(store: Store) -> None:
+            states = ("waiting", "held") if queue and not self.connection.ttls.get(queue) else ()
+            for key in keys + [("count", queue, state) for state in states if not await store.number(queue, state)]:
+                store.tr.delete(store.space.pack(key))
+
+        self.connection.link.call(delete)
+
+    def _purge(self, queue: str) -> int:
+        return self.connection.link.run(_purge(self.connection.link, queue))
+
+    def get_table(self, exchange: str) -> list[Any]:
+        return [each[:3] for each in self.connection.link.call(partial(_publishing.bound, exchange, None))]
+
+    def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
+        link, key, kind = self.connection.link, routing_key or "", self.typeof(exchange).type
+        message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
+        if kind != "fanout":
+            queues = _publishing.route(link, exchange or "", key, kind, self.connection.ttls)
+            if queues := queues or ({self.deadletter_queue: None} if self.deadletter_queue else {}):
+                _publishing.put(link, queues, message, self._get_message_priority(message))
+        elif workers and key and message["properties"].get("delivery_mode") == 1:
+            self.connection.events = _casts.Events(link)
+            self.connection.events.send((exchange, key, _publishing.encode(message)))
+        else:
+            link.call(partial(_casts.cast, [(exchange, key, _publishing.encode(message))]))
+
+    def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any) -> None:  # noqa: FBT001
+        transport, link, ttl = self.connection, self.connection.link, self.connection.ttls.get(queue)
+        super().basic_consume(queue, no_ack, callback, consumer_tag)
+        transport.consumers[queue], ends = (self, no_ack, callback), self._ends.setdefault(consumer_tag, [])
+        bindings = [each[:2] for each in self.state.queue_bindings(queue)]
+        fanouts = [each for each in bindings if self.typeof(each[0]).type == "fanout"]
+        for each in fanouts:
+            version = link.call(lambda store: store.tr.get_read_version())
+            ends.append(link.start(_casts.listen(link, transport.inbox, queue, each, version)))
+        if not fanouts or len(fanouts) < len(bindings):
+            transport.pump.consume(Line(queue, self, is_permanent=not ttl))
+            ends.append(partial(transport.pump.cancel, queue))
+            if ttl:
+                ends.append(link.start(_keep_bound(link, self._binder(queue), ttl)))
+
+    def basic_cancel(self, consumer_tag: str) -> None:
+        if consumer_tag in self._consumers:
+            self.connection.consumers.pop(self._tag_to_queue[consumer_tag], None)
+            for end in self._ends.pop(consumer_tag) if self.connection.process == os.getpid() else ():
+                end()
+        super().basic_cancel(consumer_tag)
+
+    def basic_get(self, queue: str, no_ack: bool = False, **_: Any) -> Any:  # noqa: FBT001, FBT002
+        pump = self.connection.pump
+        while found := pump.link.run(pump.turn(Line(queue, self)), on_loop=True):
+            if message := self.unpack(*found[0], no_ack=no_ack):
+                return message
+        return None
+
+    def unpack(self, tag: str, stored: bytes | None, *, no_ack: bool) -> Any:
+        """Make kombu's message. An unreadable one is set aside; one whose body has expired is dropped."""
+        entry = self.held.get(tag)
+        try:
+            raw = _publishing.decode(stored or b"")
+            raw["properties"]["delivery_tag"] = tag
+            if entry and entry.redelivered:
+                raw["headers"]["redelivered"] = raw["properties"]["delivery_info"]["redelivered"] = True
+            message = self.Message(raw, channel=self)
+        except Exception as problem:  # noqa: BLE001 - any bytes may be there
+            self.set_aside(tag, problem)
+            return None
+        if no_ack:
+            self.basic_ack(tag)
+        return message
+
+    def set_aside(self, tag: str, problem: Exception) -> None:
+        """Keep a message that cannot be handled from coming again."""
+        log.error(
+            "cannot handle %s; see `kvorum queue dead QUEUE --celery`",
+            self.held.get(tag, "a broadcast"),
+            exc_info=problem,
+        )
+        self._settle([tag], why=f"it cannot be handled: {problem!r}"[:200])
+
+    def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:  # noqa: FBT001, FBT002
+        self._settle([tag for tag in [*self.held] if int(tag) <= int(delivery_tag)] if multiple else [delivery_tag])
+
+    def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:  # noqa: FBT001, FBT002
+        if entry := self.held.get(delivery_tag):
+            changes = {"redelivered": True, "deaths": entry.deaths + (delivery_tag in self.killers)}
+            self._settle([delivery_tag], **changes if requeue else {})
+        self.killers.discard(delivery_tag)
+
+    def basic_recover(self, requeue: bool = False) -> None:  # noqa: ARG002, FBT001, FBT002
+        self._settle([*self.held], redelivered=True)
+
+    def _settle(self, tags: list[str], **changes: Any) -> None:
+        """A worker goes on at once. Any other program waits for the commit, because it may end next."""
+        if self.connection and (tags := [tag for tag in tags if tag in self.held]):
+            pump = self.connection.pump
+            for tag in tags:
+                pump.settle(self, tag, **changes)
+            if not workers and not self.closed:
+                pump.link.run(pump.turn(), on_loop=True)
+
+    def close(self) -> None:
+        transport = self.connection
+        super().close()
+        for tag in [*self.held] if transport and transport.process == os.getpid() else ():
+            transport.pump.unseen.pop(tag, None)
+            transport.pump.settle(self, tag, redelivered=True)
+
+
+async def _purge(link: Link, queue: str) -> int:
+    counts, full = [PAGE], False
+    while counts[-1] == PAGE:
+        try:
+            counts.append(await link.transact(partial(Store.purge, queue=queue, full=full), wait=False))
+        except QuotaExceededError:
+            full = True
+    return sum(counts[1:])
+
+
+async def _keep_bound(link: Link, bind: Callable[[Store], Any], ttl: float) -> None:
+    while True:
+        await asyncio.sleep(ttl / 3)
+        await link.transact(bind, wait=True)

@@ -1,0 +1,137 @@
+"""A consumer's lease, and the return of what dead consumers held."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import os
+import random
+import threading
+import uuid
+from functools import partial
+from typing import TYPE_CHECKING
+
+from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError, WatchRange
+from kvorum_client.celery._keeper import Keeper
+from kvorum_client.celery._link import Link, log, workers
+from kvorum_client.celery._stored import PAGE, Store, parts
+from kvorum_idl._clock import wall
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+class Life:
+    """One consumer. It is dead once another one has found it without a lease, and has begun to return its messages."""
+
+    def __init__(self, link: Link, ttl: float) -> None:
+        self.link, self.ttl, self.id, self.lease = link, ttl, uuid.uuid4().hex, 0
+        self._queues: list[str] | None = None
+        self._keeper: Keeper | None = None
+        # Only where tasks run in this process; and not for a test's worker, whose database may be in its memory.
+        pools = {worker.pool_cls.__module__ for worker, process in workers.items() if process == os.getpid()}
+        is_alone = threading.current_thread() is threading.main_thread() and not link.url.startswith("memory:")
+        self._needs_keeper = is_alone and bool(pools - {"celery.concurrency.prefork"})
+
+    async def join(self, queues: list[str]) -> bool:
+        """Have a lease, and say which queues are consumed. False if the consumer is dead; it then has a new id."""
+        if self.lease and queues == self._queues:
+            return True
+        lease = self.lease or await self.link.client.grant_lease(self.ttl)
+
+        async def register(store: Store) -> bool:
+            key = store.space.pack(("consumer", self.id))
+            if self._queues is not None and await store.tr.get(key) != b"live":
+                return False
+            store.tr.set(key, b"live")
+            store.tr.set(store.space.pack(("consumer", self.id, "alive")), json.dumps(queues).encode(), lease=lease)
+            return True
+
+        if not await self.link.transact(register):
+            self.id, self._queues = uuid.uuid4().hex, None
+            return False
+        self.lease, self._queues = lease, queues
+        self._tend_keeper()
+        return True
+
+    async def renew(self) -> None:
+        """Renew the lease, or note its end. An outage does not end it: the next leader counts its time anew."""
+        if lease := self.lease:
+            try:
+                await self.link.client.renew_lease(lease, attempt_s=self.ttl / 4)
+            except LeaseNotFoundError:
+                self.lease = 0 if self.lease == lease else self.lease
+
+    async def stay(self, on_lost: Callable[[], None]) -> None:
+        """Renew for ever."""
+        while True:
+            await asyncio.sleep(self.ttl / 4)
+            self._tend_keeper()
+            try:
+                await self.renew()
+            except KvorumError as problem:
+                self.link.outage.pause_s(problem)  # for its warning
+            if not self.lease:
+                on_lost()
+
+    def _tend_keeper(self) -> None:
+        if self._keeper and not (self._keeper.lease == self.lease and self._keeper.runs()):
+            self._keeper.end()
+            self._keeper = None
+        if not self._keeper and self.lease and self._queues and self._needs_keeper:
+            try:
+                self._keeper = Keeper(self.link.url, self.lease, self.ttl)
+            except (OSError, ImportError) as problem:
+                log.warning("a task that holds the GIL for %g s will run again: no keeper (%s)", self.ttl, problem)
+
+    async def look_after_others(self) -> None:
+        """Return the messages of dead consumers, for ever."""
+        while True:
+            try:
+                await self._sweep()
+            except KvorumError as problem:
+                await asyncio.sleep(1 if isinstance(problem, ConflictError) else self.link.outage.pause_s(problem))
+
+    async def _sweep(self) -> None:
+        link, span = self.link, WatchRange(*self.link.space.range("consumer"))
+        tr = link.client.transaction()
+        keys = {parts(link.space, key)[1:] for key in await tr.get_keys(span.begin, span.end)}
+        if dead := [name for name, *_ in keys if (name, "alive") not in keys and name != self.id]:
+            await asyncio.sleep(random.uniform(0.2, 0.6))  # it may take a new lease; and one survivor is enough
+        for name in dead:
+            while await link.transact(partial(_bury, name, own=False), attempts=1):
+                pass
+        async with link.client.watch(ranges=[span], from_version=await tr.get_read_version()) as events:
+            async for event in events:
+                if event.type != "set":
+                    return
+
+    async def leave(self) -> None:
+        """Return what this consumer holds. What an outage prevents, the end of the lease does."""
+        try:
+            with contextlib.suppress(KvorumError):
+                while self._queues is not None and await self.link.transact(partial(_bury, self.id, own=True)):
+                    pass
+                if self.lease:
+                    await self.link.client.revoke_lease(self.lease)
+        finally:
+            self.lease = 0
+            self._tend_keeper()
+
+
+async def _bury(name: str, store: Store, *, own: bool) -> bool:
+    """Return a page of a consumer's messages; True if there may be more. A countdown that waits has killed nobody."""
+    keys = [store.space.pack(("consumer", name)), store.space.pack(("consumer", name, "alive"))]
+    state, alive = await store.tr.get_many(keys)
+    if state is None or (alive is not None and not own):
+        return False
+    held = await store.entries(*store.space.range(("held", name)))
+    store.remove(held, "held", name)
+    store.give_back([e._replace(deaths=e.deaths + (not own and e.eta <= wall()), redelivered=True) for e in held])
+    if len(held) == PAGE:
+        store.tr.set(keys[0], b"dead")
+    else:
+        store.tr.delete(keys[0])
+        store.tr.delete(keys[1])
+    return len(held) == PAGE

@@ -1,0 +1,110 @@
+"""A consumer's place among the idle consumers of a queue. Only the first two are woken by a message."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import random
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client import HistoryGoneError, KvorumError, WatchRange
+from kvorum_client.celery._stored import LINE, PAGE, READY, Entry, Store
+from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
+from kvorum_client.tuples import pack
+
+if TYPE_CHECKING:
+    from kvorum_client.celery._life import Life
+
+PATIENCE_S: Final = 0.1
+"""How long a message is left to those who are ahead."""
+
+
+class Line:
+    """One queue, as one channel consumes it."""
+
+    def __init__(self, queue: str, channel: Any, *, is_permanent: bool = False) -> None:
+        self.queue, self.channel, self.is_permanent = queue, channel, is_permanent
+        self.key: bytes | None = None
+        self.waiter: asyncio.Task[None] | None = None
+        self._others: list[bytes] = []
+        self._first: tuple[bytes | None, float] = None, 0.0
+        """The first waiting message, and since when it is that."""
+        self._waiting = self._offered = 0
+        self._has_more = self._is_quiet = False
+
+    async def look(self, store: Store, me: str | None, room: int, crowd: int) -> list[Entry]:
+        """This consumer's share of the first messages. A ``crowd`` of busy consumers spreads over the backlog."""
+        line, waiting = await self._read(store, min(room * crowd, PAGE))
+        line = line if me else []  # who asks for one message does not wait for a turn
+        self.key = next((key for key in line if key.endswith(pack((me,)))), None)
+        others = [key for key in line if key != self.key]
+        ahead = line.index(self.key) if self.key else len(line)
+        first = waiting[0].key if waiting else None
+        if first is None or first != self._first[0]:
+            self._first = first, monotonic()
+        elif monotonic() - self._first[1] >= PATIENCE_S:  # those ahead are slow or dead, and lose their places
+            for key in others[:ahead]:
+                store.tr.delete(key)
+            others, ahead = others[ahead:], 0
+        self._is_quiet, self._others = others == self._others, others
+        share = waiting[ahead :: len(others) + 1]
+        self._waiting, self._offered = len(waiting), len(share)
+        return _spread(store, share, room, crowd)
+
+    async def _read(self, store: Store, wanted: int) -> tuple[list[bytes], list[Any]]:
+        span, ready = store.space.range(("queue", self.queue)), store.space.pack(("queue", self.queue, READY))
+        expected = len(self._others) + 1
+        while True:
+            rows = await store.tr.snapshot.get_range(*span, limit=2 * expected + wanted)
+            line = [key for key, _ in rows if key < ready]
+            self._has_more = len(rows) == 2 * expected + wanted
+            if not self._has_more or len(line) <= expected:
+                return line, rows[len(line) :]
+            expected = len(line)
+
+    def stand(self, store: Store, life: Life, version: int, taken: int) -> bool:
+        """After a look: go to the end of the line if a message was taken. False if a backlog leaves no time to wait."""
+        self._waiting -= taken
+        is_idle = taken == self._offered and not self._has_more
+        if not is_idle or (taken and self.key and self.key < max(self._others, default=b"")):
+            self.leave(store)
+        if is_idle and not self.key:
+            self.key = store.space.pack(("queue", self.queue, LINE, version, life.id))
+            store.tr.set(self.key, b"", lease=life.lease)
+        return is_idle
+
+    def leave(self, store: Store) -> None:
+        """Give the place up."""
+        if self.key:
+            store.tr.delete(self.key)
+        self.key = None
+
+    async def wait(self, life: Life, version: int, own: int | None) -> int:
+        """Wait for news after ``version``, other than the commit ``own``. Returns their version, or 0: look anyway."""
+        bell, mine = life.link.space.pack(("queue", self.queue)), self.key or b""
+        ahead = [key for key in self._others if key < mine]
+        span, rest_s = WatchRange(bell, mine), None
+        if len(ahead) > 1 and not self._is_quiet:  # some four looks a second, however long the line is
+            span, rest_s = WatchRange(ahead[-2], mine), len(self._others) * random.uniform(0.1, 0.4)
+        try:
+            with contextlib.closing(life.link.client.watch(ranges=[span], from_version=version)) as watch:
+                async with asyncio.timeout(PATIENCE_S if self._waiting else rest_s) as limit:
+                    while True:
+                        events, version = await watch.poll([span], version, WATCH_WAIT_S)
+                        keys = {event.key for event in events if event.version != own}
+                        if keys - ({bell} if ahead else set()):
+                            return version
+                        if keys and limit.when() is None:
+                            limit.reschedule(monotonic() + PATIENCE_S)
+        except (TimeoutError, HistoryGoneError):
+            pass
+        except KvorumError as problem:
+            await asyncio.sleep(life.link.outage.pause_s(problem))
+        return 0
+
+
+def _spread(store: Store, rows: list[Any], room: int, crowd: int) -> list[Entry]:
+    """Some messages of the most urgent priority. A key ends with 13 bytes of versionstamp."""
+    urgent = sum(key[:-13] == rows[0].key[:-13] for key, _ in rows)
+    start = room * random.randrange(max(1, min(crowd, urgent // room)))
+    return [store.entry(*row) for row in rows[start : start + room]]

@@ -1,0 +1,89 @@
+"""Calls to the broker's database. In a worker they wait through an outage; elsewhere they fail at the URL's timeout."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import logging
+import os
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from celery import signals
+from kombu.exceptions import OperationalError
+
+from kvorum_client import InvalidRequestError, KvorumError, PermissionDeniedError
+from kvorum_client._toolkit import Outage
+from kvorum_client.celery import _urls
+from kvorum_client.celery._stored import Store
+from kvorum_client.database import Database, Subspace
+from kvorum_client.toolkit import Bridge, sleep
+from kvorum_client.tuples import pack
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+
+T = TypeVar("T")
+log: Final = logging.getLogger("kvorum")
+workers: Final[dict[Any, int]] = {}
+"""Celery's workers that run in this process or in its parent, each with the id of its main process."""
+signals.worker_init.connect(lambda sender, **_: workers.update({sender: os.getpid()}), weak=False)
+signals.worker_shutdown.connect(lambda sender, **_: workers.pop(sender, None), weak=False)
+
+
+class Link:
+    """One process's way to the keys of one application."""
+
+    def __init__(self, db: Database, url: str, prefix: str, process: int) -> None:
+        self.url, self.process, self.bridge, self.client = url, process, Bridge(db), db.db.client
+        path = db.db.space.prefix.removesuffix(pack((_urls.SUBSPACE,)))
+        self.space = Subspace((prefix, _urls.SUBSPACE) if prefix else (_urls.SUBSPACE,), path)
+        self.soon = self.bridge.thread.loop.call_soon_threadsafe
+        self.outage = Outage(self.client, "Celery's broker waits for kvorum: %s")
+        self.has_answered = False
+
+    def run(self, work: Coroutine[Any, Any, T], *, on_loop: bool = False) -> T:
+        """Run a coroutine for kombu, which does not repeat a call after an OperationalError."""
+        try:
+            return (self.bridge.call if on_loop else self.bridge.run)(work)
+        except InvalidRequestError:
+            raise
+        except KvorumError as problem:
+            doubt = "" if problem.outcome_known else " (the write may have taken effect)"
+            raise OperationalError(f"kvorum: {problem}{doubt}") from problem  # noqa: EM102, TRY003
+
+    def call(self, body: Callable[[Store], Awaitable[T]], timeout_s: float | None = None) -> T:
+        """Run a transaction for kombu."""
+        return self.run(self.transact(body, wait=bool(workers), timeout_s=timeout_s))
+
+    async def transact(self, body: Callable[[Store], Awaitable[T]], *, wait: bool = False, **options: Any) -> T:
+        """Run a transaction. With ``wait``, it outlasts an outage, a full store and a refused login."""
+        while True:
+            try:
+                return await self.client.run(lambda tr: body(Store(self.space, tr)), **options)
+            except KvorumError as problem:
+                if not wait or not (self.outage.waits_out(problem) or isinstance(problem, PermissionDeniedError)):
+                    raise
+                await sleep(self.outage.pause_s(problem))
+
+    def start(self, work: Coroutine[Any, Any, None]) -> Callable[[], object]:
+        """Run a coroutine in the background. Returns the function that ends it."""
+
+        async def begun() -> asyncio.Task[None]:
+            return background(work)
+
+        return functools.partial(self.soon, self.bridge.call(begun()).cancel)
+
+
+def background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    """Make a task, which its maker keeps and cancels. What it raises is logged."""
+
+    def ended(task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (problem := task.exception()):
+            log.error("a part of Celery's broker has stopped", exc_info=problem)
+
+    task = asyncio.create_task(work)
+    task.add_done_callback(ended)
+    return task
+
+
+link_to: Final = functools.cache(Link)

@@ -1,0 +1,299 @@
+"""Claims and acks the messages of one connection in shared commits, on the client's event loop."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import random
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kombu.exceptions import ConnectionError as ConnectionLost
+from kombu.exceptions import OperationalError
+
+from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError
+from kvorum_client.celery._life import Life
+from kvorum_client.celery._link import Link, background, workers
+from kvorum_client.celery._stored import LEASE_S, PAGE, Entry, Store
+
+if TYPE_CHECKING:
+    from kvorum_client.celery._inbox import Inbox
+    from kvorum_client.celery._line import Line
+
+BATCH: Final = 100
+BATCH_BYTES: Final = 4 << 20
+LOOKS: Final = 8
+"""Queues that one commit takes from."""
+LINGER_S: Final = 0.025
+"""How long an ack or a small claim waits for company."""
+UNSEEN_S: Final = 0.25
+"""Messages go back if the program is busy with an earlier one for so long."""
+SUSPECT: Final = 3
+"""After so many deaths a message is taken alone, so that its neighbours are not set aside with it."""
+CLOSE_S: Final = 5.0
+_tags: Final = itertools.count(1)
+
+
+class _Commit(NamedTuple):
+    mark: bytes
+    settled: int
+    taken: list[tuple[Line, Entry]]
+
+
+class Pump:
+    """The program's threads call the methods that are no coroutines, and change shared state only in single steps."""
+
+    def __init__(self, link: Link, inbox: Inbox, options: dict[str, Any]) -> None:
+        self.link, self.inbox, self.life = link, inbox, Life(link, float(options.get("lease", LEASE_S)))
+        self.lines: dict[str, Line] = {}
+        self.unseen: dict[str, Line] = {}
+        """By delivery tag: claimed, but not yet given to the program."""
+        self.settled: list[tuple[Entry, Entry | None]] = []
+        """Held messages, each with the entry that goes back, if any."""
+        self._order = options.get("queue_order_strategy", "round_robin")
+        self._due: dict[Line, None] = {}
+        """The lines that are worth a look; those that were served last come last."""
+        self._channels: set[Any] = set()
+        self._doubt: _Commit | None = None
+        self._lock, self._wake = asyncio.Lock(), asyncio.Event()
+        self._urgency = self._news = self._committed = 0
+        self._crowd, self._suspect = 1.0, ""
+        self._ends = [*map(link.start, (self._run(), self.life.stay(self._hurry), self.life.look_after_others()))]
+
+    def consume(self, line: Line) -> None:
+        """Begin to take from a queue."""
+        self.lines[line.queue] = line
+        self.link.soon(self._stir, line)
+
+    def cancel(self, queue: str) -> None:
+        """Stop that."""
+        if line := self.lines.pop(queue, None):
+            self._return_unseen(line)
+            self.link.soon(self._stir, line)
+
+    def settle(self, channel: Any, tag: str, **changes: Any) -> None:
+        """Delete a held message; with ``changes`` to its entry, give it back."""
+        if entry := channel.held.pop(tag, None):
+            self.settled.append((entry, entry._replace(**changes) if changes else None))
+            self.nudge()
+
+    def _return_unseen(self, only: Line | None = None) -> None:
+        for tag, line in self.unseen.copy().items():
+            if only in {None, line} and self.unseen.pop(tag, None):
+                self.settle(line.channel, tag, why="")
+
+    def nudge(self) -> None:
+        """Ask for a turn if there is something to do: at once if a good part of the prefetched messages is used up."""
+        urgency = int(bool(self.settled))
+        for channel in {line.channel for line in self._due.copy()}:
+            if room := self._room(channel):
+                urgency = max(urgency, 1 + (channel.takes_one or room >= min(4, len(channel.held))))
+        if urgency > self._urgency:
+            self._urgency = urgency
+            self.link.soon(self._wake.set)
+
+    def _room(self, channel: Any) -> int:
+        if self.unseen or not self.inbox.listening or self._suspect in channel.held or not channel.qos.can_consume():
+            return 0
+        limit = channel.qos.prefetch_count
+        return max(0, min(1 if channel.takes_one else BATCH, limit - len(channel.held) if limit else BATCH))
+
+    def _hurry(self) -> None:
+        self._urgency = 2
+        self._wake.set()
+
+    def _stir(self, line: Line) -> None:
+        if line.waiter:
+            line.waiter.cancel()
+        self._due[line] = None
+        self._hurry()
+
+    async def _wait(self, line: Line, version: int, own: int | None) -> None:
+        self._news = max(await line.wait(self.life, version, own), self._news)
+        line.waiter = None
+        self._stir(line)
+
+    async def _pause(self, seconds: float | None) -> bool:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                await self._wake.wait()
+        woken = self._wake.is_set()
+        self._wake.clear()
+        return woken
+
+    async def _run(self) -> None:
+        while True:
+            if not await self._pause(UNSEEN_S if self.unseen else None) and not self.inbox.listening:
+                self._return_unseen()
+            if self._urgency == 1:
+                await self._pause(LINGER_S)
+            self._urgency = 0
+            try:
+                await self.turn()
+            except KvorumError as problem:
+                if not workers and not self.link.outage.waits_out(problem):
+                    self.inbox.fail(OperationalError(f"kvorum: {problem}"))
+                await asyncio.sleep(self.link.outage.pause_s(problem))
+                self._hurry()
+            self.nudge()
+
+    async def turn(self, asked: Line | None = None) -> list[tuple[str, bytes | None]]:
+        """Commit what is settled, and claim. With ``asked``, claim one message of it, and return its tag and body."""
+        async with self._lock:
+            while True:
+                try:
+                    await self._recover()
+                    return await self._exchange(asked)
+                except LeaseNotFoundError:
+                    self.life.lease = 0
+                except ConflictError:
+                    self._crowd = min(2 * self._crowd, 32)
+                    await asyncio.sleep(random.uniform(0, self._crowd / 1000))
+
+    async def _recover(self) -> None:
+        """Learn the outcome of a commit that had no answer, and replace a lost lease."""
+        life, was_lost = self.life, not self.life.lease
+        if commit := self._doubt:
+            tr = self.link.client.transaction()
+            keys = [self.link.space.pack(("consumer", life.id, "alive")), self.link.space.pack(("turn", life.id))]
+            alive, mark, *bodies = await tr.get_many(keys + self._bodies(commit))
+            if alive is None:  # the mark has gone with the lease, so only the stored messages tell what is held
+                await life.leave()
+                self._forget()
+            elif mark == commit.mark:
+                self._hand_out(commit, bodies, None)
+            self._doubt, was_lost = None, True
+        while not await life.join(sorted(name for name, line in self.lines.copy().items() if line.is_permanent)):
+            self._forget()
+        for line in self.lines.copy().values() if was_lost else ():
+            self._stir(line)
+
+    def _forget(self) -> None:
+        """Others have this consumer's messages. After a connection error, Celery drops those that it has not begun."""
+        self.unseen.clear()
+        self.settled.clear()
+        for channel in self._channels:
+            if channel.held:
+                channel.held.clear()
+                self.inbox.fail(ConnectionLost("the consumer's lease has ended, and its messages went to others"))
+
+    async def _exchange(self, asked: Line | None) -> list[tuple[str, bytes | None]]:
+        store, settled = Store(self.link.space, self.link.client.transaction()), self.settled[:PAGE]
+        if self._news and not asked:  # a version that a watch has seen needs no round of the quorum
+            store.tr.set_read_version(max(self._news, self._committed))
+        self._news = 0
+        store.remove([entry for entry, _ in settled], "held", self.life.id)
+        store.give_back([back for _, back in settled if back])
+        for entry, back in settled:
+            if not back:
+                store.tr.delete(store.space.pack(("body", entry.id)))
+        rooms = {asked: 1} if asked else self._choose(store)
+        taken = await self._claim(store, rooms, alone=bool(asked))
+        version = await store.tr.get_read_version() if rooms else 0
+        counts = [line for line, _ in taken]
+        idle = [line for line in rooms if not asked and line.stand(store, self.life, version, counts.count(line))]
+        found = await self._commit(store, len(settled), taken, version, asked) if store.tr.has_writes else []
+        for line in dict.fromkeys(counts + idle):
+            if self._due.pop(line, False) is None and (line not in idle or self.lines.get(line.queue) is not line):
+                self._due[line] = None
+            elif line in idle:
+                line.waiter = background(self._wait(line, version, store.tr.committed_version))
+        return found
+
+    def _choose(self, store: Store) -> dict[Line, int]:
+        """The lines to look at, in their order, and their rooms. A consumer without room leaves a line to others."""
+        lines = [*self._due]
+        if self._order != "round_robin":
+            ranks = sorted(self.lines) if self._order == "sorted" else [*self.lines]
+            lines.sort(key=lambda line: ranks.index(line.queue) if line.queue in ranks else 0)
+        rooms = {}
+        for line in lines:
+            if self.lines.get(line.queue) is not line:
+                del self._due[line]
+            if line in self._due and (room := self._room(line.channel)):
+                rooms[line] = room
+            else:
+                line.leave(store)
+        return dict(itertools.islice(rooms.items(), LOOKS))
+
+    async def _claim(self, store: Store, rooms: dict[Line, int], *, alone: bool) -> list[tuple[Line, Entry]]:
+        """As on Redis, priority comes before the order of the queues."""
+        looks = (line.look(store, None if alone else self.life.id, rooms[line], int(self._crowd)) for line in rooms)
+        offers = [
+            (entry.place[1], index * (self._order == "round_robin"), line, entry)
+            for line, entries in zip(rooms, await asyncio.gather(*looks), strict=True)
+            for index, entry in enumerate(entries)
+        ]
+        left, size = {line.channel: room for line, room in rooms.items()}, 0
+        taken: list[tuple[Line, Entry]] = []
+        for *_, line, entry in sorted(offers, key=lambda offer: offer[:2]):
+            size += entry.size
+            if taken and (size > BATCH_BYTES or max(entry.deaths, taken[0][1].deaths) >= SUSPECT):
+                break
+            if left[line.channel]:
+                left[line.channel] -= 1
+                taken.append((line, entry))
+        store.hold([entry for _, entry in taken], self.life.id)
+        return taken
+
+    async def _commit(
+        self, store: Store, settled: int, taken: list[tuple[Line, Entry]], version: int, asked: Line | None
+    ) -> list[tuple[str, bytes | None]]:
+        """The mark needs the lease, so a dead consumer commits nothing. The bodies are fetched meanwhile."""
+        commit = self._doubt = _Commit(b"%d" % next(_tags), settled, taken)
+        store.tr.set(store.space.pack(("turn", self.life.id)), commit.mark, lease=self.life.lease)
+        reader = self.link.client.transaction()
+        reader.set_read_version(version)
+        done, bodies = await asyncio.gather(
+            store.tr.commit(), reader.get_many(self._bodies(commit)), return_exceptions=True
+        )
+        if isinstance(done, BaseException):
+            self._doubt = None if getattr(done, "outcome_known", False) else commit
+            raise done
+        if isinstance(bodies, BaseException):
+            raise bodies
+        self._doubt, self._committed, self._crowd = None, done, max(1, 0.9 * self._crowd)
+        return self._hand_out(commit, bodies, asked)
+
+    def _bodies(self, commit: _Commit) -> list[bytes]:
+        return [self.link.space.pack(("body", entry.id)) for _, entry in commit.taken]
+
+    def _hand_out(self, commit: _Commit, bodies: list[Any], asked: Line | None) -> list[tuple[str, bytes | None]]:
+        del self.settled[: commit.settled]
+        found = []
+        for (line, entry), body in zip(commit.taken, bodies, strict=True):
+            line.channel.held[tag := str(next(_tags))] = entry
+            self._channels = {each for each in self._channels if each.held} | {line.channel}
+            self._suspect = tag if entry.deaths >= SUSPECT else self._suspect
+            if line is asked:
+                found.append((tag, body))
+                continue
+            self.unseen[tag] = line
+            self.inbox.put((line.queue, tag, body))
+            if self.lines.get(line.queue) is not line:
+                self._return_unseen(line)
+        return found
+
+    async def verify(self) -> None:
+        """After a standstill: learn whether the held messages are still this consumer's."""
+        with contextlib.suppress(TimeoutError, KvorumError):
+            async with asyncio.timeout(2):
+                await self.life.renew()
+            if not self.life.lease:
+                await self.turn()
+
+    async def close(self) -> None:
+        """Send the last acks, and give back the rest. A worker waits until its acks are stored."""
+        try:
+            while workers and any(back is None for _, back in self.settled):  # noqa: ASYNC110 - `_run` stores them
+                await asyncio.sleep(0.01)
+            with contextlib.suppress(TimeoutError, KvorumError):
+                async with asyncio.timeout(CLOSE_S):
+                    while self.settled or self._doubt:
+                        await self.turn()
+        finally:
+            for end in self._ends:
+                end()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(CLOSE_S):
+                await self.life.leave()
