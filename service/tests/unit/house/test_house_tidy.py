@@ -44,6 +44,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/_aio/mirror_feed.py",
         # A watch keeps the read of its next batch, and ends it in `close`.
         "client/kvorum_client/database/_aio/changes.py",
+        # Whoever starts a task of Celery's broker keeps and cancels it; what it raises is logged.
+        "client/kvorum_client/celery/_link.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",
