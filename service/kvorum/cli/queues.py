@@ -39,7 +39,14 @@ Ids = Annotated[list[str] | None, typer.Argument(help="The ids of dead letters, 
 All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
 Celery = Annotated[bool, typer.Option("--celery", help="Use Celery's queues. The URL is that of the broker.")]
 _URL: Final = url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")
-BY_URL: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
+
+
+def _keys(context: typer.Context, url: str, **options: Any) -> ProgramKeys:
+    """Celery's settings name a directory with a prefix."""
+    return ProgramKeys(Target.of(context, url.removeprefix("kvorum+"), **options))
+
+
+BY_URL: Final = Shared(_keys, (_URL, OUTPUT))
 
 
 @command("queue list", BY_URL)
@@ -109,7 +116,7 @@ async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, 
     keys.target.must_exist()
     async with keys.database() as db:
         queue, count = await _existing(db, name, celery=celery), 0
-        for job_id in ids or [job.id async for job in _dead_letters(queue)]:
+        for job_id in ids or await _all_ids(queue):
             if await (queue.retry if again else queue.discard)(job_id):
                 count += 1
             elif ids:
@@ -132,6 +139,10 @@ async def _dead_letters(queue: AsyncQueue | CeleryQueue) -> AsyncIterator[Job | 
         for job in page:
             yield job
         after = page[-1].id
+
+
+async def _all_ids(queue: AsyncQueue | CeleryQueue) -> list[str]:
+    return [job.id async for job in _dead_letters(queue)]
 
 
 def _line(letter: dict[str, Any]) -> str:

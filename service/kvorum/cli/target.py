@@ -52,7 +52,7 @@ class Target:
         from kvorum_client.database._aio.url import parse
 
         try:
-            address = parse(url.removeprefix("kvorum+"))  # as the settings of Celery name a directory
+            address = parse(url)
         except ValueError as problem:
             usage_error(str(problem))
         if "http_endpoints" in options and not address.endpoints:
