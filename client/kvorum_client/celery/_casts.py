@@ -8,9 +8,9 @@ import functools
 import re
 from collections import deque
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client import HistoryGoneError, KvorumError, WatchRange
+from kvorum_client import FutureVersionError, HistoryGoneError, KvorumError, WatchRange
 from kvorum_client.celery._link import Link, log, workers
 from kvorum_client.celery._stored import PAGE, Store, parts
 from kvorum_client.toolkit import WATCH_WAIT_S
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kvorum_client.celery._inbox import Inbox
 
 SEND_S: Final = 0.05
-GOSSIP_S: Final = 0.5
+GOSSIP_S: Final = 1.0
 """A worker hears the heartbeats of the others in batches."""
 
 
@@ -32,6 +32,7 @@ async def cast(messages: list[tuple[str, str, bytes]], store: Store) -> None:
 async def listen(link: Link, inbox: Inbox, queue: str, binding: tuple[str, str], version: int) -> None:
     """Put what is sent after ``version`` into the inbox. The routing key is a pattern, as on Redis."""
     exchange, pattern = binding[0], binding[1].replace("#", "*") or "*"
+    pause_s = GOSSIP_S * bool(workers) * (pattern == "worker.*")
     span = WatchRange(*link.space.range(prefix=("cast", exchange, re.split(r"[*?[]", pattern)[0])))
     while True:
         try:
@@ -39,18 +40,21 @@ async def listen(link: Link, inbox: Inbox, queue: str, binding: tuple[str, str],
             with contextlib.closing(link.client.watch(ranges=[span], from_version=version)) as watch:
                 while True:
                     events, version = await watch.poll([span], version, WATCH_WAIT_S)
-                    sent = [(e.version, parts(link.space, e.key), e.value) for e in events if e.type == "set"]
-                    for _, key, body in sorted(sent, key=lambda each: (each[0], each[1][3])):
-                        if fnmatchcase(key[2], pattern):
-                            inbox.put((queue, "", body))
-                    await asyncio.sleep(GOSSIP_S if workers and pattern == "worker.*" else 0)
+                    inbox.put(*((queue, "", body) for body in _matching(link, events, pattern)))
+                    await asyncio.sleep(pause_s)
                     while len(inbox.items) > PAGE:  # noqa: ASYNC110 - the program is busy, and the store keeps the rest
                         await asyncio.sleep(SEND_S)
         except KvorumError as problem:
-            if isinstance(problem, HistoryGoneError) or problem.code == "FUTURE_VERSION":
+            if isinstance(problem, HistoryGoneError | FutureVersionError):
                 log.warning("messages of the exchange %r were missed: %s", exchange, problem)
                 version = 0
             await asyncio.sleep(link.outage.pause_s(problem))
+
+
+def _matching(link: Link, events: list[Any], pattern: str) -> list[bytes]:
+    sent = [(event.version, parts(link.space, event.key), event.value) for event in events if event.type == "set"]
+    sent.sort(key=lambda each: (each[0], each[1][3]))
+    return [body for _, key, body in sent if fnmatchcase(key[2], pattern)]
 
 
 @functools.cache

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kombu.exceptions import OperationalError
 from kombu.transport import base, virtual
 
 from kvorum_client import QuotaExceededError
@@ -42,12 +44,18 @@ class Channel(virtual.Channel):
         self.held: dict[str, Entry] = {}
         self.killers: set[str] = set()
         """The tags of messages whose child process has died."""
+        self._is_workers = False
+        """Whether a worker takes its tasks here. A task may have channels of its own."""
         self._ends: dict[str, list[Callable[[], object]]] = {}
 
     @property
     def takes_one(self) -> bool:
         """Whether messages are claimed one by one: with ``worker_disable_prefetch``, or if nobody asked for more."""
-        return "can_consume" in vars(self.qos) or not (workers or self.qos.prefetch_count)
+        return "can_consume" in vars(self.qos) or not (self._is_workers or self.qos.prefetch_count)
+
+    def basic_qos(self, *arguments: Any, **options: Any) -> None:
+        super().basic_qos(*arguments, **options)
+        self._is_workers = bool(workers)
 
     def prepare_queue_arguments(self, arguments: Any, **options: Any) -> Any:
         return base.to_rabbitmq_queue_arguments(arguments, **options)
@@ -174,7 +182,8 @@ class Channel(virtual.Channel):
             self.set_aside(tag, problem)
             return None
         if no_ack:
-            self.basic_ack(tag)
+            with contextlib.suppress(OperationalError):  # the pump goes on trying
+                self.basic_ack(tag)
         return message
 
     def set_aside(self, tag: str, problem: Exception) -> None:
@@ -204,7 +213,7 @@ class Channel(virtual.Channel):
             pump = self.connection.pump
             for tag in tags:
                 pump.settle(self, tag, **changes)
-            if not workers and not self.closed:
+            if not self._is_workers and not self.closed:
                 pump.link.run(pump.turn(), on_loop=True)
 
     def close(self) -> None:

@@ -20,10 +20,11 @@ class Inbox:
         self.reader.setblocking(False)
         self._writer.setblocking(False)
 
-    def put(self, item: tuple[str, str, bytes | None]) -> None:
-        """Add an item."""
-        self.items.append(item)
-        self._ring()
+    def put(self, *items: tuple[str, str, bytes | None]) -> None:
+        """Add items."""
+        self.items.extend(items)
+        if items:
+            self._ring()
 
     def fail(self, error: Exception) -> None:
         """Have the program raise an error."""

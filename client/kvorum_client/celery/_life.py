@@ -127,8 +127,8 @@ async def _bury(name: str, store: Store, *, own: bool) -> bool:
     if state is None or (alive is not None and not own):
         return False
     held = await store.entries(*store.space.range(("held", name)))
-    store.remove(held, "held", name)
-    store.give_back([e._replace(deaths=e.deaths + (not own and e.eta <= wall()), redelivered=True) for e in held])
+    backs = [each._replace(deaths=each.deaths + (not own and each.eta <= wall()), redelivered=True) for each in held]
+    store.settle([*zip(held, backs, strict=True)], name)
     if len(held) == PAGE:
         store.tr.set(keys[0], b"dead")
     else:

@@ -1,4 +1,4 @@
-"""A consumer's place among the idle consumers of a queue. Only the first two are woken by a message."""
+"""A consumer's place among the idle consumers of a queue. Under traffic, a message wakes only the first."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import contextlib
 import random
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client import HistoryGoneError, KvorumError, WatchRange
+from kvorum_client import HistoryGoneError, KvorumError, Watch, WatchRange
 from kvorum_client.celery._stored import LINE, PAGE, READY, Entry, Store
 from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 from kvorum_client.tuples import pack
@@ -39,10 +39,7 @@ class Line:
         self.key = next((key for key in line if key.endswith(pack((me,)))), None)
         others = [key for key in line if key != self.key]
         ahead = line.index(self.key) if self.key else len(line)
-        first = waiting[0].key if waiting else None
-        if first is None or first != self._first[0]:
-            self._first = first, monotonic()
-        elif monotonic() - self._first[1] >= PATIENCE_S:  # those ahead are slow or dead, and lose their places
+        if self._is_stuck(waiting):  # those ahead are slow or dead, and lose their places
             for key in others[:ahead]:
                 store.tr.delete(key)
             others, ahead = others[ahead:], 0
@@ -50,6 +47,13 @@ class Line:
         share = waiting[ahead :: len(others) + 1]
         self._waiting, self._offered = len(waiting), len(share)
         return _spread(store, share, room, crowd)
+
+    def _is_stuck(self, waiting: list[Any]) -> bool:
+        first = waiting[0].key if waiting else None
+        if first is None or first != self._first[0]:
+            self._first = first, monotonic()
+            return False
+        return monotonic() - self._first[1] >= PATIENCE_S
 
     async def _read(self, store: Store, wanted: int) -> tuple[list[bytes], list[Any]]:
         span, ready = store.space.range(("queue", self.queue)), store.space.pack(("queue", self.queue, READY))
@@ -65,6 +69,7 @@ class Line:
     def stand(self, store: Store, life: Life, version: int, taken: int) -> bool:
         """After a look: go to the end of the line if a message was taken. False if a backlog leaves no time to wait."""
         self._waiting -= taken
+        self._is_quiet &= not taken
         is_idle = taken == self._offered and not self._has_more
         if not is_idle or (taken and self.key and self.key < max(self._others, default=b"")):
             self.leave(store)
@@ -84,23 +89,29 @@ class Line:
         bell, mine = life.link.space.pack(("queue", self.queue)), self.key or b""
         ahead = [key for key in self._others if key < mine]
         span, rest_s = WatchRange(bell, mine), None
-        if len(ahead) > 1 and not self._is_quiet:  # some four looks a second, however long the line is
-            span, rest_s = WatchRange(ahead[-2], mine), len(self._others) * random.uniform(0.1, 0.4)
+        if len(ahead) > 1 and not self._is_quiet:  # some of the line look every half second, however long it is
+            span, rest_s = WatchRange(ahead[-1], mine), len(self._others) * random.uniform(0.02, 0.5)
         try:
-            with contextlib.closing(life.link.client.watch(ranges=[span], from_version=version)) as watch:
-                async with asyncio.timeout(PATIENCE_S if self._waiting else rest_s) as limit:
-                    while True:
-                        events, version = await watch.poll([span], version, WATCH_WAIT_S)
-                        keys = {event.key for event in events if event.version != own}
-                        if keys - ({bell} if ahead else set()):
-                            return version
-                        if keys and limit.when() is None:
-                            limit.reschedule(monotonic() + PATIENCE_S)
+            async with asyncio.timeout(PATIENCE_S if self._waiting else rest_s) as limit:
+                with contextlib.closing(life.link.client.watch(ranges=[span], from_version=version)) as watch:
+                    return await _news(watch, span, version, own, limit if ahead else None)
         except (TimeoutError, HistoryGoneError):
             pass
         except KvorumError as problem:
             await asyncio.sleep(life.link.outage.pause_s(problem))
         return 0
+
+
+async def _news(watch: Watch, span: WatchRange, version: int, own: int | None, limit: asyncio.Timeout | None) -> int:
+    """With a ``limit``, others are ahead. A new message, which rings the bell, is then left to them for a while."""
+    while True:
+        events, version = await watch.poll([span], version, WATCH_WAIT_S)
+        for event in events:
+            if event.version == own:
+                continue
+            if not limit or event.key != span.begin or event.type != "set":
+                return version
+            limit.reschedule(limit.when() or monotonic() + PATIENCE_S)
 
 
 def _spread(store: Store, rows: list[Any], room: int, crowd: int) -> list[Entry]:

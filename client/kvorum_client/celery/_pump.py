@@ -6,12 +6,13 @@ import asyncio
 import contextlib
 import itertools
 import random
+from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.exceptions import OperationalError
 
-from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError
+from kvorum_client import ClientClosedError, ConflictError, KvorumError, LeaseNotFoundError
 from kvorum_client.celery._life import Life
 from kvorum_client.celery._link import Link, background, workers
 from kvorum_client.celery._stored import LEASE_S, PAGE, Entry, Store
@@ -79,11 +80,13 @@ class Pump:
 
     def _return_unseen(self, only: Line | None = None) -> None:
         for tag, line in self.unseen.copy().items():
-            if only in {None, line} and self.unseen.pop(tag, None):
+            if only in {None, line} and self.unseen.pop(tag, False):
                 self.settle(line.channel, tag, why="")
 
     def nudge(self) -> None:
         """Ask for a turn if there is something to do: at once if a good part of the prefetched messages is used up."""
+        if self._lock.locked():  # the turn ends with a nudge, and may use up the room
+            return
         urgency = int(bool(self.settled))
         for channel in {line.channel for line in self._due.copy()}:
             if room := self._room(channel):
@@ -135,11 +138,15 @@ class Pump:
                     self.inbox.fail(OperationalError(f"kvorum: {problem}"))
                 await asyncio.sleep(self.link.outage.pause_s(problem))
                 self._hurry()
-            self.nudge()
+            except Exception as problem:  # a worker that takes nothing must not look healthy
+                self.inbox.fail(problem)
+                raise
 
     async def turn(self, asked: Line | None = None) -> list[tuple[str, bytes | None]]:
         """Commit what is settled, and claim. With ``asked``, claim one message of it, and return its tag and body."""
-        async with self._lock:
+        async with contextlib.AsyncExitStack() as stack:
+            stack.callback(self.nudge)
+            await stack.enter_async_context(self._lock)
             while True:
                 try:
                     await self._recover()
@@ -182,23 +189,26 @@ class Pump:
         if self._news and not asked:  # a version that a watch has seen needs no round of the quorum
             store.tr.set_read_version(max(self._news, self._committed))
         self._news = 0
-        store.remove([entry for entry, _ in settled], "held", self.life.id)
-        store.give_back([back for _, back in settled if back])
-        for entry, back in settled:
-            if not back:
-                store.tr.delete(store.space.pack(("body", entry.id)))
+        store.settle(settled, self.life.id)
         rooms = {asked: 1} if asked else self._choose(store)
-        taken = await self._claim(store, rooms, alone=bool(asked))
+        taken = self._select(await self._look(store, rooms, None if asked else self.life.id), rooms)
+        store.hold([entry for _, entry in taken], self.life.id)
         version = await store.tr.get_read_version() if rooms else 0
-        counts = [line for line, _ in taken]
-        idle = [line for line in rooms if not asked and line.stand(store, self.life, version, counts.count(line))]
-        found = await self._commit(store, len(settled), taken, version, asked) if store.tr.has_writes else []
-        for line in dict.fromkeys(counts + idle):
-            if self._due.pop(line, False) is None and (line not in idle or self.lines.get(line.queue) is not line):
-                self._due[line] = None
-            elif line in idle:
-                line.waiter = background(self._wait(line, version, store.tr.committed_version))
+        served = Counter(line for line, _ in taken)
+        idle = {line: line.stand(store, self.life, version, served[line]) for line in rooms.keys() - {asked}}
+        found = await self._commit(store, len(settled), taken, version, asked)
+        self._rest(idle, served, version, store.tr.committed_version)
         return found
+
+    def _rest(self, idle: dict[Line, bool], served: Counter[Line], version: int, own: int | None) -> None:
+        """Idle lines wait for news. The others stay due, behind those that were not served."""
+        for line in served:
+            if line in self._due:
+                self._due[line] = self._due.pop(line)
+        for line, is_idle in idle.items():
+            if is_idle and self.lines.get(line.queue) is line:
+                del self._due[line]
+                line.waiter = background(self._wait(line, version, own))
 
     def _choose(self, store: Store) -> dict[Line, int]:
         """The lines to look at, in their order, and their rooms. A consumer without room leaves a line to others."""
@@ -216,30 +226,35 @@ class Pump:
                 line.leave(store)
         return dict(itertools.islice(rooms.items(), LOOKS))
 
-    async def _claim(self, store: Store, rooms: dict[Line, int], *, alone: bool) -> list[tuple[Line, Entry]]:
-        """As on Redis, priority comes before the order of the queues."""
-        looks = (line.look(store, None if alone else self.life.id, rooms[line], int(self._crowd)) for line in rooms)
+    async def _look(self, store: Store, rooms: dict[Line, int], me: str | None) -> list[tuple[Any, ...]]:
+        """What the queues offer, in the order of Redis: priority comes before the order of the queues."""
+        found = await asyncio.gather(*(line.look(store, me, room, int(self._crowd)) for line, room in rooms.items()))
         offers = [
             (entry.place[1], index * (self._order == "round_robin"), line, entry)
-            for line, entries in zip(rooms, await asyncio.gather(*looks), strict=True)
+            for line, entries in zip(rooms, found, strict=True)
             for index, entry in enumerate(entries)
         ]
+        return sorted(offers, key=lambda offer: offer[:2])
+
+    @staticmethod
+    def _select(offers: list[tuple[Any, ...]], rooms: dict[Line, int]) -> list[tuple[Line, Entry]]:
         left, size = {line.channel: room for line, room in rooms.items()}, 0
         taken: list[tuple[Line, Entry]] = []
-        for *_, line, entry in sorted(offers, key=lambda offer: offer[:2]):
+        for *_, line, entry in offers:
             size += entry.size
             if taken and (size > BATCH_BYTES or max(entry.deaths, taken[0][1].deaths) >= SUSPECT):
                 break
             if left[line.channel]:
                 left[line.channel] -= 1
                 taken.append((line, entry))
-        store.hold([entry for _, entry in taken], self.life.id)
         return taken
 
     async def _commit(
         self, store: Store, settled: int, taken: list[tuple[Line, Entry]], version: int, asked: Line | None
     ) -> list[tuple[str, bytes | None]]:
         """The mark needs the lease, so a dead consumer commits nothing. The bodies are fetched meanwhile."""
+        if not store.tr.has_writes:
+            return []
         commit = self._doubt = _Commit(b"%d" % next(_tags), settled, taken)
         store.tr.set(store.space.pack(("turn", self.life.id)), commit.mark, lease=self.life.lease)
         reader = self.link.client.transaction()
@@ -285,8 +300,13 @@ class Pump:
     async def close(self) -> None:
         """Send the last acks, and give back the rest. A worker waits until its acks are stored."""
         try:
-            while workers and any(back is None for _, back in self.settled):  # noqa: ASYNC110 - `_run` stores them
-                await asyncio.sleep(0.01)
+            while workers and any(back is None for _, back in self.settled):
+                try:
+                    await self.turn()
+                except ClientClosedError:
+                    break
+                except KvorumError as problem:
+                    await asyncio.sleep(self.link.outage.pause_s(problem))
             with contextlib.suppress(TimeoutError, KvorumError):
                 async with asyncio.timeout(CLOSE_S):
                     while self.settled or self._doubt:

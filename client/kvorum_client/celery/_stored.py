@@ -50,7 +50,7 @@ class Entry(NamedTuple):
 
 def entry_of(place: tuple[Any, ...], value: bytes) -> Entry:
     """Decode an entry. An unreadable one has a ``why``, and no body."""
-    kinds = str, float, int, lambda ttl: ttl and float(ttl), float, str, str, int, bool, str
+    kinds: Any = str, float, int, lambda ttl: ttl and float(ttl), float, str, str, int, bool, str
     try:
         fields: list[Any] = [kind(each) for kind, each in zip(kinds, json.loads(value), strict=True)]
         return Entry(place, *fields)
@@ -130,6 +130,14 @@ class Store:
         for entry in entries:
             self.tr.add_read_conflict_key(self.key(entry, "waiting"))
             self.tr.set(self.key(entry, "held", consumer), entry.value())
+
+    def settle(self, settled: list[tuple[Entry, Entry | None]], consumer: str) -> None:
+        """Delete held messages, or give back the entry that stands beside them."""
+        self.remove([entry for entry, _ in settled], "held", consumer)
+        self.give_back([back for _, back in settled if back])
+        for entry, back in settled:
+            if not back:
+                self.tr.delete(self.space.pack(("body", entry.id)))
 
     def count(self, entries: Iterable[Entry], state: str, sign: int) -> None:
         """Change the counters. Temporary queues have none."""

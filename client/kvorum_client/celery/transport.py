@@ -66,9 +66,14 @@ class Transport(virtual.Transport):
         """The version of the stored keys."""
         return str(FORMAT)
 
+    def verify_connection(self, connection: Any) -> bool:  # noqa: ARG002
+        """False in a forked child, and if the database was exchanged: kombu then connects anew."""
+        return self.process == os.getpid() and ("pump" not in self.__dict__ or self.pump.link is self.link)
+
     def establish_connection(self) -> Any:
         """Check the keys' format. While a worker starts, Celery does the waiting, and so heeds signals."""
-        link = self.link
+        self.close_connection(self)
+        link, self.process = self.link, os.getpid()
         wait = bool(workers) and (link.has_answered or os.getpid() not in workers.values())
         try:
             if not (wait and link.has_answered):
@@ -137,7 +142,7 @@ class Transport(virtual.Transport):
         super().close_connection(connection)
         while self.process == os.getpid() and self._undo:
             self._undo.pop()()
-        pump, inbox = vars(self).pop("pump", None), vars(self).pop("inbox", None)
+        pump, inbox = self.__dict__.pop("pump", None), self.__dict__.pop("inbox", None)
         if self.process == os.getpid():
             if pump:
                 pump.link.run(pump.close(), on_loop=True)
@@ -155,7 +160,6 @@ async def _mark_format(link: Link) -> None:
             return
 
 
-@signals.task_received.connect
 def _note_killers(request: Any, **_: Any) -> None:
     """Celery requeues a task whose child has died just as one that asks for it. Only the first counts as a death."""
     channel, on_failure = request.message.channel, request.on_failure
@@ -167,3 +171,6 @@ def _note_killers(request: Any, **_: Any) -> None:
 
     if isinstance(channel, Channel) and request.task.acks_late and request.task.reject_on_worker_lost:
         request.on_failure = noting
+
+
+signals.task_received.connect(_note_killers)

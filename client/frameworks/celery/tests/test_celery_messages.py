@@ -406,3 +406,19 @@ def test_no_key_is_left_for_ever(connect, url):
     second.Producer(exchange=Exchange("news", "fanout")).publish("to nobody")
     named("q")(second.default_channel).delete()
     assert [key for key, _ in db.items() if db.ttl(key) > 301 or key[0] in {"consumer", "turn"}] == ["format"]
+
+
+def test_a_full_store_refuses_clearly_and_can_be_purged(own_node):
+    """What it has stays until then."""
+    [node] = own_node.nodes
+    with Connection(f"{own_node.url}/app?timeout=60") as connection:
+        send(connection, "q", "a", "b")
+        node.stop()
+        node.environment = {"KVORUM_QUOTA__SOFT_LIMIT_BYTES": "1"}
+        node.start()
+        with pytest.raises(OperationalError, match="reached its quota"):
+            until(lambda: send(connection, "other", "c"), "refusal")
+        with pytest.raises(OperationalError, match="reached its quota"):
+            take(connection)
+        assert counts(connection) == (2, 0, 0)
+        assert (connection.default_channel.queue_purge("q"), counts(connection)) == (2, (0, 0, 0))

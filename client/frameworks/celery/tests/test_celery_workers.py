@@ -9,7 +9,7 @@ import pytest
 from kombu.exceptions import OperationalError
 
 from kvorum_client.celery import _urls
-from kvorum_client.celery._stored import DEATHS_MAX, Store
+from kvorum_client.celery._stored import Store
 
 MORE = """
 @app.task(acks_late=True)
@@ -26,7 +26,7 @@ def killer():
 def stubborn(self):
     from celery.exceptions import Reject
     note("begin stubborn")
-    if (HERE / "notes").read_text().count("stubborn") < 8:
+    if (HERE / "notes").read_text().count("stubborn") < 4:
         raise Reject(requeue=True)
 """
 
@@ -91,18 +91,16 @@ def test_a_task_that_holds_the_gil_keeps_its_message(url, make_site):
 
 def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
     """A task that asks to be requeued is not."""
-    site = make_site(url, MORE)
+    sooner = "from kvorum_client.celery import _stored\n_stored.DEATHS_MAX = 2\n"
+    site = make_site(url, MORE + sooner, worker_lost_wait=0.1)
     site.task("killer").delay()
     stubborn = site.task("stubborn").delay()
     with site.app.connection() as connection:
         connection.Producer().publish([[], {}, {}], routing_key="celery", headers={"task": "jobs.add"})  # no id
-    source = "from billiard import pool; pool.LOST_WORKER_TIMEOUT = 0.1\napp.conf.worker_lost_wait = 0.1\n"
-    with (site.directory / "jobs.py").open("a") as jobs:
-        jobs.write(source)
     site.worker("prefork")
     stubborn.get(60)
     site.until(lambda: survey(site) == (0, 0, 2), timeout_s=120)
-    assert site.notes("begin").count("killer") == DEATHS_MAX
+    assert site.notes("begin").count("killer") == 2
 
 
 def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
@@ -154,3 +152,23 @@ def test_an_outage_is_a_pause(own_node, make_site):
     site.until(lambda: survey(site) == (0, 0, 0))
     assert sorted(site.notes("begin")) == ["a", "b", "next"]
     assert "Connection to broker lost" not in first.text
+
+
+def test_a_forked_child_leaves_its_parent_its_message(site):
+    """The child goes on with the inherited connection, as under a web server that forks."""
+    program = """if True:
+        import os, jobs
+        connection = jobs.app.connection()
+        simple = connection.SimpleQueue("q")
+        simple.put("a"), simple.put("b")
+        held = simple.get_nowait()
+        if not os.fork():
+            print(connection.SimpleQueue("q").get(timeout=60).payload, flush=True)
+            connection.close()
+            os._exit(0)
+        os.wait()
+        print(len(simple))
+        held.ack()
+    """
+    assert site.run("-W", "ignore", "-c", program).stdout.split() == ["b", "1"]
+    assert survey(site, "q") == (1, 0, 0)
