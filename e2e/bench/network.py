@@ -105,14 +105,14 @@ class Network:
         """Pass a port of `RELAY_HOST` on to a node. A peer port needs the processes that may call it."""
         self._run(self._listen(RELAY_HOST, port, partial(self._dial, lambda: (node, port), callers)))
 
-    def balancer(self, ports: Sequence[int]) -> str:
+    def balancer(self, ports: Sequence[int], host: str = BALANCER_HOST, port: int = 0) -> str:
         """One endpoint for these client ports. It has no health check, so a sick node keeps its share."""
 
         def choose() -> tuple[int, int]:
             node = random.randrange(len(ports)) if self.favourite is None else self.favourite
             return node, ports[node]
 
-        return f"{BALANCER_HOST}:{self._run(self._listen(BALANCER_HOST, 0, partial(self._dial, choose, ())))}"
+        return f"{host}:{self._run(self._listen(host, port, partial(self._dial, choose, ())))}"
 
     def _run(self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
