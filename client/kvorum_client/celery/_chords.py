@@ -77,9 +77,13 @@ class Chord:
             with self._db.lock(self._own, timeout=0):
                 if (token := self._db.get(self._due)) and (callback := callback or self._stored_callback()):
                     self._send(maybe_signature(callback, app=self._backend.app), token.decode())
-                    self._db.run(lambda tr: (tr.clear(self._own), tr.delete(self._due)))
+                    self._db.run(self._delete)
         except PASSING as problem:
             log.warning("a worker will finish the chord %s later, if it is still due: %r", self._name, problem)
+
+    def _delete(self, tr: Transaction) -> None:
+        tr.clear(self._own)
+        tr.delete(self._due)
 
     def _stored_callback(self) -> Any:
         app, own = self._backend.app, self._db / self._own
@@ -93,7 +97,9 @@ class Chord:
     def _send(self, callback: Any, token: str) -> None:
         before = once.set(token)
         try:
-            callback.delay(self._values())
+            values = self._values()
+            if self._db.exists(self._due):  # else this process has stalled, and another has deleted the parts
+                callback.delay(values)
         except Exception as problem:
             if isinstance(problem, PASSING) and not isinstance(problem, TooLargeError):
                 self._db.delete((*self._own, "deaths"))

@@ -214,7 +214,7 @@ class Backend(KeyValueStoreBackend):
 
     def wait_for_pending(self, result: Any, *, propagate: bool = True, callback: Any = None, **options: Any) -> Any:
         # Celery's own part of on_interval raises a parent's exception. It reads each parent, so it awaits a failure.
-        on_interval = options.get("on_interval")
+        on_interval: Any = options.get("on_interval")
         listeners = [*filter(None, getattr(on_interval, "listeners", [on_interval]))]
         for ready in self._settle([*_leaves(result._parents() if propagate else ()), result], options):
             failed = on_interval and any(each.state in states.PROPAGATE_STATES for each in ready)
@@ -238,7 +238,7 @@ class Backend(KeyValueStoreBackend):
         yield from ((group.id, group.results) for group in nested.values())
 
 
-@signals.worker_ready.connect
+@signals.worker_ready.connect  # type: ignore[untyped-decorator]
 def _on_worker_ready(sender: Any, **_: Any) -> None:
     if isinstance(sender.app.backend, Backend):
         sender.app.backend._start_sweeper()

@@ -222,6 +222,15 @@ def test_a_callback_waits_for_its_broker_but_does_not_kill_every_worker(stage, m
     assert "workers have died" in str(stage.result.result)
 
 
+def test_a_sender_that_has_stalled_sends_nothing(url, monkeypatch):
+    """Another has deleted the chord meanwhile, so the results are incomplete. This broker would not drop them."""
+    stage, values = Stage(url, broker_url="memory://"), _chords.Chord._values
+    monkeypatch.setattr(_chords.Chord, "_values", lambda self: stage.db.clear("chord") or values(self))
+    stage.begin(1)
+    stage.done(0)
+    assert stage.sent() == []
+
+
 def test_another_application_leaves_a_chord_alone(url, stage):
     """It would send the callback by its own routes, to its own broker."""
     stage.done(0, task="unknown here")
@@ -234,7 +243,7 @@ from celery import group
 
 @app.task(bind=True)
 def replaced(self, n):
-    return self.replace(group(add.s(n, 0), add.s(n, 1)))
+    return self.replace(group(add.s(n, 1), add.s(1, n)))
 
 @app.task(bind=True)
 def adds(self, n):
@@ -262,7 +271,7 @@ def test_canvases_on_a_worker(url, make_site):
     def joined(*parts):
         return chord(parts, task("mark"), app=site.app).delay().get(60)
 
-    assert joined(task("replaced", 1), task("retried", 3)) == [[1, 2], 3]
+    assert joined(task("replaced", 1), task("retried", 3)) == [[2, 2], 3]
     assert sorted(joined(task("adds", 1), task("add", 3, 0))) == [1, 2, 3]
     inner = chord([task("add", 1, 0)], group(task("total"), task("mark"), app=site.app), app=site.app)
     assert joined(task("add", 0, 0), inner) == [0, [1, [1]]]

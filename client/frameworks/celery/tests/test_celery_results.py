@@ -214,9 +214,9 @@ def test_what_is_stored_comes_back(url, serializer, value):
 
 def test_the_options_of_redis_are_harmless_and_its_prefix_holds(url, app):
     """Two applications with different prefixes share no result."""
-    options = {"global_keyprefix": "shop:", "master_name": "m", "retry_policy": {"timeout": 5}}
+    options = {"global_keyprefix": "shop", "master_name": "m", "retry_policy": {"timeout": 5}}
     application(url, result_backend_transport_options=options).backend.mark_as_done("t", 1)
-    assert [*database(url).keys()] == [("result", "shop:celery-task-meta-t")]
+    assert [*database(url).keys()] == [("result", "shop_celery-task-meta-t")]
     assert app.AsyncResult("t").state == states.PENDING
 
 
