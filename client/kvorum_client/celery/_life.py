@@ -16,7 +16,7 @@ from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError, WatchR
 from kvorum_client.celery._keeper import Keeper
 from kvorum_client.celery._link import Link, log, workers
 from kvorum_client.celery._stored import PAGE, Store, parts
-from kvorum_idl._clock import wall
+from kvorum_idl._clock import monotonic, wall
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -27,12 +27,18 @@ class Life:
 
     def __init__(self, link: Link, ttl: float) -> None:
         self.link, self.ttl, self.id, self.lease = link, ttl, uuid.uuid4().hex, 0
+        self._renewed_at = monotonic()
         self._queues: list[str] | None = None
         self._keeper: Keeper | None = None
         # Only where tasks run in this process; and not for a test's worker, whose database may be in its memory.
         pools = {worker.pool_cls.__module__ for worker, process in workers.items() if process == os.getpid()}
         is_alone = threading.current_thread() is threading.main_thread() and not link.url.startswith("memory:")
         self._needs_keeper = is_alone and bool(pools - {"celery.concurrency.prefork"})
+
+    @property
+    def may_have_ended(self) -> bool:
+        """Whether the last renewal is too old to vouch for the lease."""
+        return monotonic() - self._renewed_at > self.ttl
 
     async def join(self, queues: list[str]) -> bool:
         """Have a lease, and say which queues are consumed. False if the consumer is dead; it then has a new id."""
@@ -58,8 +64,10 @@ class Life:
     async def renew(self) -> None:
         """Renew the lease, or note its end. An outage does not end it: the next leader counts its time anew."""
         if lease := self.lease:
+            asked_at = monotonic()
             try:
                 await self.link.client.renew_lease(lease, attempt_s=self.ttl / 4)
+                self._renewed_at = asked_at
             except LeaseNotFoundError:
                 self.lease = 0 if self.lease == lease else self.lease
 

@@ -290,12 +290,12 @@ class Pump:
         return found
 
     async def verify(self) -> None:
-        """After a standstill: learn whether the held messages are still this consumer's."""
+        """Learn whether the held messages are still this consumer's. In an outage they are taken to be."""
         with contextlib.suppress(TimeoutError, KvorumError):
-            async with asyncio.timeout(2):
+            async with asyncio.timeout(CLOSE_S):
                 await self.life.renew()
-            if not self.life.lease:
-                await self.turn()
+                if not self.life.lease:
+                    await self.turn()
 
     async def close(self) -> None:
         """Send the last acks, and give back the rest. A worker waits until its acks are stored."""

@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import math
 import os
 from typing import TYPE_CHECKING, Any
 
-from billiard.exceptions import WorkerLostError
 from celery import signals
 from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.transport import virtual
 
 from kvorum_client import KvorumError, QuotaExceededError
-from kvorum_client.celery import _urls
+from kvorum_client.celery import _requests, _urls, backend  # noqa: F401 - the back end must hear worker_ready
 from kvorum_client.celery._channel import Channel
 from kvorum_client.celery._inbox import Inbox
 from kvorum_client.celery._link import Link, link_to, workers
@@ -23,6 +23,8 @@ from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+signals.task_received.connect(_requests.follow)
 
 
 class Transport(virtual.Transport):
@@ -36,7 +38,7 @@ class Transport(virtual.Transport):
 
     def __init__(self, client: Any, **options: Any) -> None:
         super().__init__(client, **options)
-        self.options, self.process, self._guarded_at = client.transport_options, os.getpid(), monotonic()
+        self.options, self.process = client.transport_options, os.getpid()
         self.ttls: dict[str, float | None] = {}
         self.consumers: dict[str, tuple[Channel, bool, Callable[[Any], object]]] = {}
         self.events: Any = None
@@ -84,11 +86,10 @@ class Transport(virtual.Transport):
         return super().establish_connection()
 
     def register_with_event_loop(self, connection: Any, loop: Any) -> None:  # noqa: ARG002
-        """Deliver in the loop of Celery's worker. After a standstill, `_guard` is due before most countdowns."""
+        """Deliver in the loop of Celery's worker."""
         loop.add_reader(self.inbox.reader.fileno(), self._deliver_next)
         loop.on_tick.add(self._listen)
         self._undo += [
-            loop.call_repeatedly(0.25, self._guard).cancel,
             functools.partial(loop.on_tick.discard, self._listen),
             functools.partial(loop.remove, self.inbox.reader.fileno()),
         ]
@@ -109,17 +110,10 @@ class Transport(virtual.Transport):
         if pump := vars(self).get("pump"):
             pump.nudge()
 
-    def _guard(self) -> None:
-        """Raise the error that the pump has found. After a standstill, first ask whether the lease has lasted."""
-        pump, before, self._guarded_at = vars(self).get("pump"), self._guarded_at, monotonic()
-        if pump and self._guarded_at - before > pump.life.ttl / 2 and any(each.held for each in self.channels):
-            pump.link.run(pump.verify(), on_loop=True)
+    def _deliver_next(self) -> bool:
         if error := self.inbox.error:
             self.inbox.error = None
             raise error
-
-    def _deliver_next(self) -> bool:
-        self._guard()
         if not (item := self.inbox.take()):
             return False
         queue, tag, stored = item
@@ -154,23 +148,5 @@ class Transport(virtual.Transport):
 
 async def _mark_format(link: Link) -> None:
     if not await link.transact(Store.check_format):
-        try:
+        with contextlib.suppress(QuotaExceededError):
             await link.client.set_if_absent(link.space.pack("format"), b"%d" % FORMAT)
-        except QuotaExceededError:
-            return
-
-
-def _note_killers(request: Any, **_: Any) -> None:
-    """Celery requeues a task whose child has died just as one that asks for it. Only the first counts as a death."""
-    channel, on_failure = request.message.channel, request.on_failure
-
-    def noting(info: Any, *arguments: Any, **options: Any) -> Any:
-        if isinstance(getattr(info.exception, "exc", info.exception), WorkerLostError):
-            channel.killers.add(request.message.delivery_tag)
-        return on_failure(info, *arguments, **options)
-
-    if isinstance(channel, Channel) and request.task.acks_late and request.task.reject_on_worker_lost:
-        request.on_failure = noting
-
-
-signals.task_received.connect(_note_killers)

@@ -116,10 +116,11 @@ def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
     site.until(lambda: "c" in site.notes("begin"))
 
 
-def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site):
+@pytest.mark.parametrize("pool", ["prefork", "gevent"])
+def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site, pool):
     """It stands still beyond its lease, until they are due."""
     site = make_site(url, broker_transport_options={"lease": 2})
-    worker = site.worker("threads")
+    worker = site.worker(pool)
     site.task("mark", "late").apply_async(countdown=4)
     due = time.monotonic() + 4
     site.until(lambda: "received" in worker.text)
