@@ -21,8 +21,6 @@ from kvorum_client.celery._stored import PAGE, READY, Entry, Store
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-TEMPORARY_S: Final = 7 * 86400
-"""How long the keys of a temporary queue last, unless it has ``expires``."""
 TEMPORARY_S_MIN: Final = 300
 
 
@@ -61,7 +59,7 @@ class Channel(virtual.Channel):
         return base.to_rabbitmq_queue_arguments(arguments, **options)
 
     def _new_queue(self, queue: str, *, auto_delete: bool = False, arguments: Any = None, **_: Any) -> None:
-        ttl = max((arguments or {}).get("x-expires", 0) / 1000 or TEMPORARY_S, TEMPORARY_S_MIN)
+        ttl = max((arguments or {}).get("x-expires", 0) / 1000 or _publishing.TEMPORARY_S, TEMPORARY_S_MIN)
         self.connection.ttls[queue] = ttl if auto_delete or queue.endswith(".pidbox") else None
 
     def _size(self, queue: str) -> int:
@@ -75,6 +73,8 @@ class Channel(virtual.Channel):
         self.state.binding_declare(queue, exchange or "amq.direct", routing_key or "", arguments)
         if self.typeof(exchange).type != "fanout":
             self.connection.link.call(self._binder(queue))
+        elif self.state.exchanges[exchange]["durable"]:  # Celery sends to a Broadcast without declaring its exchange
+            self.connection.link.call(partial(_bind, {("binding", exchange, "", ""): b"[null, null]"}, "", None))
 
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:  # noqa: FBT001, FBT002
         declared = super().queue_declare(queue, passive, **options)
@@ -91,17 +91,7 @@ class Channel(virtual.Channel):
         return {key: json.dumps([pattern, ttl]).encode() for key, pattern in rows.items()}
 
     def _binder(self, queue: str) -> Callable[[Store], Any]:
-        rows, ttl = self._bindings(queue), self.connection.ttls.get(queue)
-
-        async def bind(store: Store) -> None:
-            keys = [*map(store.space.pack, rows)]
-            if ttl or await store.tr.get_many(keys) != [*rows.values()]:
-                for key, value in zip(keys, rows.values(), strict=True):
-                    store.tr.set(key, value, ttl_s=ttl)
-                if not ttl:
-                    store.tr.add(store.space.pack(("count", queue, "held")), 0)
-
-        return bind
+        return partial(_bind, self._bindings(queue), queue, self.connection.ttls.get(queue))
 
     def queue_unbind(self, queue: str, exchange: str = "", routing_key: str = "", *_: Any, **__: Any) -> None:
         self.state.binding_delete(queue, exchange, routing_key)
@@ -125,20 +115,28 @@ class Channel(virtual.Channel):
         return self.connection.link.run(_purge(self.connection.link, queue))
 
     def get_table(self, exchange: str) -> list[Any]:
-        return [each[:3] for each in self.connection.link.call(partial(_publishing.bound, exchange, None))]
+        return [each[:3] for each in self.connection.link.call(partial(_publishing.bound, exchange, None)) if each[2]]
 
     def basic_publish(self, message: dict[str, Any], exchange: str, routing_key: str, **_: Any) -> None:
-        link, key, kind = self.connection.link, routing_key or "", self.typeof(exchange).type
+        link, key = self.connection.link, routing_key or ""
         message["properties"]["delivery_info"].update(exchange=exchange, routing_key=routing_key)
-        if kind != "fanout":
-            queues = _publishing.route(link, exchange or "", key, kind, self.connection.ttls)
+        is_transient = message["properties"].get("delivery_mode") == 1
+        if (queues := self._route(link, exchange, key, is_transient=is_transient)) is not None:
             if queues := queues or ({self.deadletter_queue: None} if self.deadletter_queue else {}):
                 _publishing.put(link, queues, message, self._get_message_priority(message))
-        elif workers and key and message["properties"].get("delivery_mode") == 1:
+        elif workers and key and is_transient:
             self.connection.events = _casts.Events(link)
             self.connection.events.send((exchange, key, _publishing.encode(message)))
         else:
             link.call(partial(_casts.cast, [(exchange, key, _publishing.encode(message))]))
+
+    def _route(self, link: Link, exchange: str, key: str, *, is_transient: bool) -> dict[str, float | None] | None:
+        if exchange:
+            kind = self.state.exchanges.get(exchange, {}).get("type")
+            return None if kind == "fanout" else link.call(partial(_publishing.route, exchange, key, kind))
+        if key in self.connection.ttls:
+            return {key: self.connection.ttls[key]}
+        return {key: link.call(partial(_publishing.lifetime, key, is_transient=is_transient))}
 
     def basic_consume(self, queue: str, no_ack: bool, callback: Any, consumer_tag: str, **_: Any) -> None:  # noqa: FBT001
         transport, link, ttl = self.connection, self.connection.link, self.connection.ttls.get(queue)
@@ -222,6 +220,15 @@ class Channel(virtual.Channel):
         for tag in [*self.held] if transport and transport.process == os.getpid() else ():
             transport.pump.unseen.pop(tag, None)
             transport.pump.settle(self, tag, redelivered=True)
+
+
+async def _bind(rows: dict[tuple[str, ...], bytes], queue: str, ttl: float | None, store: Store) -> None:
+    keys = [*map(store.space.pack, rows)]
+    if ttl or await store.tr.get_many(keys) != [*rows.values()]:
+        for key, value in zip(keys, rows.values(), strict=True):
+            store.tr.set(key, value, ttl_s=ttl)
+        if queue and not ttl:
+            store.tr.add(store.space.pack(("count", queue, "held")), 0)
 
 
 async def _purge(link: Link, queue: str) -> int:

@@ -7,7 +7,7 @@ import json
 import re
 import uuid
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from kombu.utils import json as kombu_json
 
@@ -16,9 +16,8 @@ from kvorum_client.celery._link import Link, workers
 from kvorum_client.celery._stored import Entry, Store, once, parts
 from kvorum_idl._clock import wall
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
+TEMPORARY_S: Final = 7 * 86400
+"""How long the keys of a temporary queue last, unless it has ``expires``."""
 PATIENT_S: Final = 1800.0
 """A worker sends one request for so long. The cluster knows it for an hour, and applies it once."""
 
@@ -43,13 +42,19 @@ async def bound(exchange: str, key: str | None, store: Store) -> list[tuple[str,
     return [(key[2], pattern, key[3], ttl) for key, (pattern, ttl) in found]
 
 
-def route(link: Link, exchange: str, key: str, kind: str, known: Mapping[str, Any]) -> dict[str, float | None]:
-    """The queues that get a message, with their TTLs. ``known`` has those of the queues that were declared here."""
-    if not exchange and key in known:
-        return {key: known[key]}
-    bindings = link.call(lambda store: bound(exchange, None if kind == "topic" else key, store))
-    queues = {queue: ttl for _, pattern, queue, ttl in bindings if not pattern or re.match(pattern, key)}
-    return queues if exchange else {key: queues.get(key)}
+async def route(exchange: str, key: str, kind: str | None, store: Store) -> dict[str, float | None] | None:
+    """An exchange's queues for a key, with their TTLs; None for a fan-out. A sender need not know the ``kind``."""
+    bindings = await bound(exchange, key if kind == "direct" else None, store)
+    if any(not queue for _, _, queue, _ in bindings):
+        return None
+    return {queue: ttl for own, pattern, queue, ttl in bindings if (re.match(pattern, key) if pattern else own == key)}
+
+
+async def lifetime(queue: str, store: Store, *, is_transient: bool) -> float | None:
+    """The TTL of a message for a queue that its sender has not declared. An answer that nobody awaits gets one."""
+    keys = ("binding", "", queue, queue), ("count", queue, "held")
+    temporary, permanent = await store.tr.get_many(map(store.space.pack, keys))
+    return json.loads(temporary)[1] if temporary else TEMPORARY_S if is_transient and not permanent else None
 
 
 def put(link: Link, queues: dict[str, float | None], message: dict[str, Any], priority: int) -> None:

@@ -87,7 +87,7 @@ class Pump:
         """Ask for a turn if there is something to do: at once if a good part of the prefetched messages is used up."""
         if self._lock.locked():  # the turn ends with a nudge, and may use up the room
             return
-        urgency = int(bool(self.settled))
+        urgency = int(bool(self.settled or self._doubt))
         for channel in {line.channel for line in self._due.copy()}:
             if room := self._room(channel):
                 urgency = max(urgency, 1 + (channel.takes_one or room >= min(4, len(channel.held))))

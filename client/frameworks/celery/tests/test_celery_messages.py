@@ -1,6 +1,7 @@
 """The broker as kombu's programs see it."""
 
 import contextlib
+import math
 import queue
 import threading
 import time
@@ -120,7 +121,7 @@ def test_exchanges_route_by_stored_bindings(connect):
     for each in queues.values():
         each.declare()
     for exchange, key in (topic, "eu.de"), (topic, "us.ny"), (direct, "k"), (direct, "other"):
-        sender.Producer(exchange=exchange).publish(key, routing_key=key)
+        sender.Producer().publish(key, exchange=exchange.name, routing_key=key)
     queues["two"].queue_unbind()
     sender.Producer(exchange=direct).publish("again", routing_key="k")
     found = {name: [message.payload for message in iter(each.get, None)] for name, each in queues.items()}
@@ -128,13 +129,13 @@ def test_exchanges_route_by_stored_bindings(connect):
 
 
 def test_a_fan_out_reaches_every_listener_in_order(connect):
-    """A routing key selects, as for Celery's gossip."""
+    """A routing key selects, as for Celery's gossip. The sender knows only the exchange's name."""
     exchange, first, second = Exchange("news", "fanout"), connect(), connect()
     everything = consume(first, Queue("a", exchange, "#"), no_ack=True)
     some = consume(second, Queue("b", exchange, "worker.#"))
     keys = ["worker.up", "task.sent", "worker.up", "worker.down"]
     for number, key in enumerate(keys):
-        first.Producer(exchange=exchange).publish(number, routing_key=key)
+        connect().Producer().publish(number, exchange="news", routing_key=key)
     assert (drain(first, everything, 4), drain(second, some, 3)) == ([0, 1, 2, 3], [0, 2, 3])
     some[0].ack()
 
@@ -319,6 +320,23 @@ def test_a_claim_without_an_answer_is_delivered_once(connect, monkeypatch, appli
     assert (drain(connection, got, 1), len(lost), counts(connection)) == (["a"], 1, (0, 1, 0))
 
 
+def test_a_get_without_an_answer_holds_nothing(connect, monkeypatch):
+    """Its commit took effect, but its caller has an error."""
+    connection, commit = connect(), Transaction.commit
+    send(connection, "q", "a")
+    take(connection, "other")
+
+    async def unanswered(tr):
+        monkeypatch.undo()
+        await commit(tr)
+        raise OutcomeUnknownError("no answer")  # noqa: EM101, TRY003
+
+    monkeypatch.setattr(Transaction, "commit", unanswered)
+    with pytest.raises(OperationalError):
+        take(connection)
+    until(lambda: counts(connection) == (1, 0, 0), "return")
+
+
 def test_a_publish_without_an_answer_is_not_repeated(connect, monkeypatch):
     """The caller learns that the message may be stored."""
     connection, commit = connect(), Transaction.commit
@@ -404,8 +422,9 @@ def test_no_key_is_left_for_ever(connect, url):
     second.Producer().publish("late", routing_key="reply")
     second.Producer(exchange=Exchange("reply")).publish("late", routing_key="reply")
     second.Producer(exchange=Exchange("news", "fanout")).publish("to nobody")
+    second.Producer().publish("answer", routing_key="never declared", delivery_mode=1)
     named("q")(second.default_channel).delete()
-    assert [key for key, _ in db.items() if db.ttl(key) > 301 or key[0] in {"consumer", "turn"}] == ["format"]
+    assert [key for key, _ in db.items() if db.ttl(key) == math.inf or key[0] in {"consumer", "turn"}] == ["format"]
 
 
 def test_a_full_store_refuses_clearly_and_can_be_purged(own_node):
