@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django celery install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed sockets website moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -57,6 +57,8 @@ test-all: $(READY) ## run all tests
 release-check: ## run CI, and then the checks that are too long for CI
 	@.ci/run
 	@$(MAKE) --no-print-directory prices
+	@$(MAKE) --no-print-directory celery-suite
+	@source .ci/tools && $(MAKE) --no-print-directory website
 	@$(MAKE) --no-print-directory raftos quick VENV=build/newest PYTHON=$(NEWEST)
 	@source .ci/tools && $(MAKE) --no-print-directory oldest-rest crash teeth abuse
 	@$(MAKE) --no-print-directory sim SIM_SEEDS=2000
@@ -74,15 +76,25 @@ FRAMEWORKS := build/frameworks
 FRAMEWORKS_LOCK := .ci/requirements-frameworks.lock
 FRAMEWORKS_TESTS := client/frameworks/tests
 
-frameworks: $(FRAMEWORKS)/django/.ready ## test the back ends for frameworks, also with their makers' suites
+FRAMEWORKS_SUITES := $(patsubst %,$(FRAMEWORKS)/%/.ready,cachelib channels-redis flask_caching)
+
+frameworks: $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) ## test the back ends for frameworks, also with their makers' suites
 	@$(FRAMEWORKS)/bin/pytest -o pythonpath="service client $(FRAMEWORKS)/django/tests" $(FRAMEWORKS_TESTS) $(TESTS)
 
-# Only Django's source package has its tests.
+# Only source packages have their makers' tests. The arguments: a package of the lock, a folder, and what to unpack there.
+define unpack
+rm -rf $(2)
+$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary $(1) --dest $(2) $$(grep '^$(1)==' $(FRAMEWORKS_LOCK))
+tar -xzf $(2)/*.tar.gz -C $(2) --strip-components=1 --wildcards $(3)
+endef
+
 $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
 	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(FRAMEWORKS) LOCK=$(FRAMEWORKS_LOCK)
-	@rm -rf $(@D)
-	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(FRAMEWORKS_LOCK))
-	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/cache' '*/tests/sessions_tests'
+	@$(call unpack,django,$(@D),'*/tests/cache' '*/tests/sessions_tests')
+	@touch $@
+
+$(patsubst %,$(FRAMEWORKS)/%/.ready,cachelib channels-redis flask_caching limits): $(FRAMEWORKS)/%/.ready: $(FRAMEWORKS)/django/.ready
+	@$(call unpack,$(subst _,-,$*),$(@D),'*/tests')
 	@touch $@
 
 # django.tasks came with Django 6, which needs Python 3.12 or newer: `make django NEWEST=/path/to/python`.
@@ -92,6 +104,7 @@ NEWEST ?= $(shell for python in python3.14 build/tools/bin/python3.14 python3.13
 
 django: $(DJANGO)/source/.ready ## test tasks in Django 6, also with its own suite and with PostgreSQL
 	@$(DJANGO)/bin/pytest -o pythonpath="service client client/frameworks/django/tests/site $(<D)/tests" client/frameworks/django $(TESTS)
+	@$(DJANGO)/bin/pytest --noconftest client/frameworks/tests/test_django_test_runs.py -k EagerRunner-arguments1
 
 $(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
 	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(DJANGO) LOCK=$(DJANGO_LOCK) PYTHON=$(NEWEST)
@@ -108,6 +121,21 @@ install-celery:
 
 celery: install-celery ## test Celery's broker and result back end, with real workers
 	@$(CELERY)/bin/pytest client/frameworks/celery/tests $(TESTS)
+
+# These tests mostly wait, so more processes than cores run them.
+SHARDS ?= 6
+CELERY_SUITE ?= $(patsubst %,t/integration/test_%.py,tasks canvas inspect)
+
+celery-suite: $(CELERY)/source/.ready ## run Celery's own integration tests on kvorum; needs redis-server; TESTS=--on-redis
+	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks/celery ../bin/pytest -p celery_suite -p celery.contrib.pytest -p no:asyncio -p no:randomly --numprocesses=$(SHARDS) --dist=worksteal -rfE --tb=short --disable-warnings $(CELERY_SUITE) $(TESTS)
+
+# Only Celery's source package has its tests. Many skip themselves unless the back end is Redis, where they keep notes.
+$(CELERY)/source/.ready: $(CELERY_LOCK) | install-celery
+	@rm -rf $(@D)
+	@$(CELERY)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary celery --dest $(@D) $$(grep '^celery==' $(CELERY_LOCK))
+	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards --no-wildcards-match-slash '*/t' '*/pyproject.toml'
+	@sed -i -E 's/if not manager.app.conf.result_backend.startswith\(\(?.redis.*:/if False:/' $(@D)/t/integration/test_*.py
+	@touch $@
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
@@ -129,18 +157,13 @@ install-oldest:
 oldest: install-oldest ## run the tests of make test with each library at its lower bound
 	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
 
-oldest-rest: ## the same for the back ends, real clusters and all quick tests
+oldest-rest: ## the same for the back ends, Celery, real clusters and all quick tests
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
 	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
+	@$(MAKE) --no-print-directory celery celery-suite CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
-
-$(FRAMEWORKS)/limits/.ready: $(FRAMEWORKS)/django/.ready
-	@rm -rf $(@D)
-	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary limits --dest $(@D) $$(grep '^limits==' $(FRAMEWORKS_LOCK))
-	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests'
-	@touch $@
 
 coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach
 	@$(BIN)/coverage erase
@@ -204,6 +227,15 @@ celery-faults: install-celery ## try Celery's four pools while workers and nodes
 
 celery-soak: install-celery ## run Celery's tasks and chords while workers and leaders are killed; TRIAL=--help
 	@$(MEASURE_CELERY) celery-soak $(TRIAL)
+
+cache-speed: install-celery ## measure Django's cache on kvorum beside django-redis; needs redis-server; TRIAL=--help
+	@$(MEASURE_CELERY) cache-speed $(TRIAL)
+
+sockets: $(FRAMEWORKS)/django/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server; TRIAL=--help
+	@$(subst $(BIN)/,$(FRAMEWORKS)/bin/,$(MEASURE)) sockets $(TRIAL)
+
+website: $(READY) install-celery ## use a Django site in a browser while a crawler fills its cache and the leader is killed; needs Chromium
+	@PYTHONPATH=service:client:e2e $(BIN)/python -m website.trial --python $(CELERY)/bin/python $(TRIAL)
 
 moments: $(READY) ## restore to 20 random moments of a load with faults, with Raft and with Paxos; MOMENTS=--help
 	@$(MEASURE) moments $(MOMENTS)

@@ -1,8 +1,52 @@
-"""Teaches kombu the URLs of kvorum."""
+"""
+Teaches kombu the URLs of kvorum.
 
-NO_SERIALIZER = (None, None, "application/x-kvorum-unused")
+kombu has no entry point for transports, so it loads this module as a serializer that can neither encode nor decode.
+Every program with kombu and kvorum installed does that. So this module imports nothing of kvorum, and leaves all other
+URLs alone.
+"""
 
-from kombu.transport import TRANSPORT_ALIASES  # noqa: E402
+from __future__ import annotations
 
-for _scheme in ("kvorum", "kvorums"):
-    TRANSPORT_ALIASES.setdefault(_scheme, "kvorum_client.celery:Transport")
+import contextlib
+import functools
+import re
+from typing import Any, Final
+
+NO_SERIALIZER: Final = (None, None, "application/x-kvorum-nothing")
+
+_TAKEN_FOR_A_HOST: Final = re.compile(
+    r"(?!memory://|kvorums?://)(?:kvorum\+)?(file|memory|kvorums?)(?::(?!\d+$)|(?=//))(?://)?", re.IGNORECASE
+)
+"""Such as ``file:./data``, for which kombu would look for RabbitMQ. ``memory://`` and ``file:5672`` are kombu's own."""
+
+
+def shown(url: str) -> str:
+    """The URL without options and without a login. kvorum refuses a token in either place, but users try both."""
+    return re.sub(r"//.*@", "//", url).partition("?")[0]
+
+
+def _teach() -> None:
+    from kombu import Connection, transport  # noqa: PLC0415 - may fail
+    from kombu.utils import url as urls  # noqa: PLC0415
+
+    for scheme in ("kvorum", "kvorums"):
+        transport.TRANSPORT_ALIASES.setdefault(scheme, "kvorum_client.celery:Transport")
+    initialise, sanitize = Connection.__init__, urls.sanitize_url
+
+    @functools.wraps(initialise)
+    def with_our_transport(self: Any, hostname: Any = "localhost", *args: Any, **kwargs: Any) -> None:
+        if isinstance(hostname, str) and not kwargs.get("transport") and (found := _TAKEN_FOR_A_HOST.match(hostname)):
+            hostname = f"kvorum+{found[1]}://{hostname[found.end() :]}"
+        initialise(self, hostname, *args, **kwargs)
+
+    @functools.wraps(sanitize)
+    def with_several_ports(url: Any, *args: Any, **kwargs: Any) -> Any:
+        """For the banner, ``celery report`` and ``inspect conf``: kombu's own function fails at a second port."""
+        return shown(url) if re.match(r"kvorums?[:+]", str(url)) else sanitize(url, *args, **kwargs)
+
+    Connection.__init__, urls.sanitize_url = with_our_transport, with_several_ports
+
+
+with contextlib.suppress(Exception):  # whatever another release of kombu changes, its import must succeed
+    _teach()

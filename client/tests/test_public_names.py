@@ -61,7 +61,8 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
     """Beside the names of their own package; tasks and Celery build on both."""
     public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit, _toolkit)}
     public["kvorum_client.tuples"] = ["pack", "unpack"]
-    public |= {"kvorum_idl": ["_clock"], "kvorum_idl._clock": ["monotonic", "steady", "wall"]}  # the one clock
+    public |= {"kvorum_client.errors": ["KvorumError"], "kvorum_kombu": ["shown"]}
+    public |= {"kvorum_idl": ["_clock"], "kvorum_idl._clock": ["monotonic", "sleep", "steady", "wall"]}  # one clock
     imported = set()
     for path, node in nodes_of(users=True):
         if isinstance(node, ast.Import | ast.ImportFrom):
@@ -78,6 +79,7 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
 def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
     """Attributes are known by their names alone, so those of a recipe that the client has too are listed."""
     of_recipes = {"cache._connection", "queue._queue", "self._queue._work", "self._backend._result", "super()._task"}
+    of_recipes |= {"each._cache", "result._cache"}  # of Celery's results
     private = {
         name
         for _, node in nodes_of(users=False)

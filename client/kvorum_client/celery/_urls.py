@@ -3,46 +3,57 @@
 from __future__ import annotations
 
 import functools
+import os
 import re
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import Resolved
 from kvorum_client.backends.connection import Connection
+from kvorum_client.toolkit import check_url
+from kvorum_kombu import shown
 
 if TYPE_CHECKING:
     from kvorum_client.database import Database
 
+__all__ = ["SUBSPACE", "broker_url", "checked", "database", "shown"]
+
 SUBSPACE: Final = "kvorum.celery"
+_ONE_URL: Final = "give Celery one URL of kvorum, with commas between its hosts and no ';': kvorum://host1,host2/app"
 
 
-def checked(url: str) -> str:
-    """The URL for `kvorum.connect`. Opens nothing, but fixes what its relative paths mean. Raises ValueError."""
-    url = url.removeprefix("kvorum+")
+def checked(url: str | None) -> str:
+    """
+    The URL for `kvorum.connect`; None is the URL in KVORUM_URL. Opens nothing, but fixes what relative paths mean.
+
+    Raises:
+        ValueError: The URL cannot be understood.
+    """
+    url = re.sub(r"^kvorums?\+", "", url or os.environ.get("KVORUM_URL", ""))
+    if ";" in url:
+        raise ValueError(_ONE_URL)
+    if url.startswith("file:") and not re.search(r"[?&](own|exclusive)=", url):
+        url += "&own=false" if "?" in url else "?own=false"  # a busy task would hold up all the other processes
     _connection(url)
     return url
 
 
 def broker_url(client: Any) -> str:
     """The checked URL of a kombu connection."""
+    if client.alt:  # kombu would try these in turn, without their paths
+        raise ValueError(_ONE_URL)
     return checked(client.hostname)
 
 
-def database(url: str) -> Database:
+def database(url: str | None) -> Database:
     """Celery's subspace, with bytes as values. A process has one for each URL, and never closes it."""
     return _subspace(_connection(checked(url)).blocking)
 
 
-def shown(url: str) -> str:
-    """The URL without secrets."""
-    return re.sub(r"//.*@", "//", url.partition("?")[0])
-
-
 @functools.cache
 def _connection(url: str) -> Connection:
-    Resolved(url)
+    check_url(url)
     return Connection(url)
 
 
-@functools.cache
+@functools.lru_cache(maxsize=64)  # each test with `kvorum_backends` has another database
 def _subspace(whole: Database) -> Database:
     return (whole / SUBSPACE).with_codec("bytes")

@@ -135,7 +135,7 @@ class Site:
     def close(self):
         for process in self.processes:
             process.kill_all()
-            print(f"--- {process.output}\n{process.tail()}")  # noqa: T201 - pytest shows it after a failure
+            print(f"--- {process.output}\n{process.tail()}")  # pytest shows it after a failure
         self.app.close()
 
 

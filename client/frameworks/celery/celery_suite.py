@@ -1,0 +1,74 @@
+"""A pytest plugin that points Celery's own integration tests at kvorum; `make celery-suite` runs them."""
+
+import contextlib
+import functools
+import os
+import re
+import sys
+import tempfile
+import types
+from pathlib import Path
+
+import pytest
+import redis
+
+from kvorum.testing import LocalCluster, Process, find_free_ports, wait_for
+
+LEFT_OUT = dict(re.findall(r"(?m)^(test_\S+) +(.+)", Path(__file__).with_name("left_out.txt").read_text("utf-8")))
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """For comparison."""
+    parser.addoption("--on-redis", action="store_true", help="take Redis as broker and result back end")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """Give each process a subspace and a Redis of its own, before their tests are imported."""
+    config.addinivalue_line("markers", "flaky: their mark for tests that may be repeated; none is, here")
+    sys.modules["pytest_subtests"] = types.ModuleType("pytest_subtests")  # Celery 5.3 imports what pytest has itself
+    if not (shard := os.environ.get("PYTEST_XDIST_WORKER")):
+        _start_servers(config)
+    node, *ports = os.environ["SUITE_SERVERS"].split()
+    port = ports[int((shard or "gw0").removeprefix("gw")) % len(ports)]
+    url = f"redis://127.0.0.1:{port}/0" if config.getoption("on_redis") else f"{node}/{port}"
+    os.environ.update(TEST_BROKER=url, TEST_BACKEND=url, CELERY_BROKER_URL=url, C_FORCE_ROOT="1")
+    os.environ.update(REDIS_HOST="127.0.0.1", REDIS_PORT=port, WORKER_LOGLEVEL="INFO")
+    redis.StrictRedis = functools.partial(redis.Redis, port=port)  # the tests of Celery 5.3 know only the default port
+
+
+def _start_servers(config: pytest.Config) -> None:
+    """The main process does that, because only its clean-up is sure to run."""
+    servers = contextlib.ExitStack()
+    config.add_cleanup(servers.close)
+    directory = Path(servers.enter_context(tempfile.TemporaryDirectory()))
+    node = servers.enter_context(LocalCluster(directory, size=1))
+    node.start()
+    ports = [_start_redis(directory, servers) for _ in range(config.getoption("numprocesses") or 1)]
+    node.leader()
+    os.environ["SUITE_SERVERS"] = " ".join([node.url, *ports])
+
+
+def _start_redis(directory: Path, servers: contextlib.ExitStack) -> str:
+    """Their tasks keep notes in Redis, whatever the broker is."""
+    port = str(*find_free_ports(1))
+    server = Process(["redis-server"], ["--bind", "127.0.0.1", "--port", port, "--save", ""], directory / port)
+    server.cwd = directory
+    server.start()
+    servers.callback(server.stop)
+    wait_for(lambda: "Ready to accept" in server.text, "Redis", [server])
+    return port
+
+
+@pytest.fixture(autouse=True)
+def _worker(celery_session_worker: object) -> None:
+    """Some tests count on an earlier test to have started it."""
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    """Skip what left_out.txt names: a class, a test or one of its cases."""
+    for item in items:
+        item.add_marker(pytest.mark.timeout(300), append=False)  # one test allows itself less than its tasks sleep
+        name = item.nodeid.partition("::")[2]
+        for each in {name, name.partition("[")[0], name.partition("::")[0]} & LEFT_OUT.keys():
+            if not config.getoption("on_redis") or "foreign address" in LEFT_OUT[each]:
+                item.add_marker(pytest.mark.skip(LEFT_OUT[each]))
