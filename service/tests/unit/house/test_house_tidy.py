@@ -46,6 +46,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/_aio/changes.py",
         # Whoever starts a task of Celery's broker keeps and cancels it; what it raises is logged.
         "client/kvorum_client/celery/_link.py",
+        # Topics keeps its tasks, which end with the database; what they raise is logged or raised to the senders.
+        "client/kvorum_client/backends/_topics.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",
