@@ -5,11 +5,13 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client._api.inspection import Inspector
 from kvorum_client._base import log_thread
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
+from kvorum_client.database._aio import isolation
 from kvorum_client.database._aio.url import Resolved
 
 if TYPE_CHECKING:
@@ -18,9 +20,11 @@ if TYPE_CHECKING:
 __all__ = [
     "PAUSE_S",
     "PAUSE_S_MAX",
+    "Inspector",
     "Outage",
     "Resolved",
     "around_write",
+    "isolation",
     "keep_former_paths",
     "log_thread",
     "note_served",

@@ -6,7 +6,7 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
-from kvorum_client._toolkit import Resolved
+from kvorum_client._toolkit import Resolved, isolation
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
 from kvorum_client.toolkit import Bridge, values_of
@@ -31,7 +31,7 @@ def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
     databases = _stand_ins[-1] if _stand_ins else _databases
     if (database := databases.get(url)) is None:
-        opened = connect(_in_memory_like(url) if _stand_ins else _meaning_of(url))
+        opened = connect(_in_memory_like(url) if _stand_ins and not isolation.is_on else _meaning_of(url))
         if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
     return database
@@ -69,6 +69,27 @@ def _in_memory_like(url: str | None) -> str:
 @contextlib.contextmanager
 def in_memory() -> Iterator[None]:
     """Give each URL an empty database in memory with its ``values=``, also for back ends that exist already."""
+    if isolation.is_on:  # databases and mirrors that modules hold stay open
+        with connect(isolation.whole()) as whole:
+            whole.clear()
+            Bridge(whole).call(isolation.refresh_mirrors())
+    with contextlib.nullcontext() if isolation.is_on else _exchanged():
+        yield
+
+
+@contextlib.contextmanager
+def unisolated(url: str) -> Iterator[None]:
+    """In an isolated test run, let back ends and calls of `connect` inside the block reach this URL's cluster."""
+    isolation.real.append(Resolved(url).address)
+    try:
+        with _exchanged() if isolation.is_on else contextlib.nullcontext():
+            yield
+    finally:
+        isolation.real.pop()
+
+
+@contextlib.contextmanager
+def _exchanged() -> Iterator[None]:
     _stand_ins.append({})
     try:
         yield

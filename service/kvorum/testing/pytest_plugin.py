@@ -6,6 +6,7 @@ Each test gets a database or cluster of its own, so no key, lease, lock or watch
 
 from __future__ import annotations
 
+import sys
 from typing import TYPE_CHECKING
 
 import pytest
@@ -28,6 +29,29 @@ __all__ = [
     "kvorum_db",
     "kvorum_tasks",
 ]
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the setting ``kvorum_tests``."""
+    parser.addini("kvorum_tests", "isolated: each URL of kvorum leads to memory; eager: jobs also run at their enqueue")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Isolate the run before pytest-django or a ``conftest.py`` imports the program."""
+    if mode := early_config.getini("kvorum_tests"):
+        if mode not in {"isolated", "eager"}:
+            msg = f"kvorum_tests must be isolated or eager, not {mode!r}"
+            raise pytest.UsageError(msg)
+        from kvorum_client.tasks import _at_once  # noqa: PLC0415 - loads the client
+
+        _at_once.isolate(eager=mode == "eager")
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Begin the eager mode, once the program is imported."""
+    if session.config.getini("kvorum_tests") == "eager":
+        sys.modules["kvorum_client.tasks._at_once"].begin()
 
 
 class ClusterOfTest:
@@ -99,8 +123,10 @@ async def kvorum_async_db() -> AsyncIterator[kvorum.AsyncDatabase]:
 @pytest.fixture
 def kvorum_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfTest]:
     """A running cluster of three real nodes, which is stopped after the test."""
+    from kvorum_client.backends.connection import unisolated  # noqa: PLC0415 - loads the client
+
     with LocalCluster(tmp_path_factory.mktemp("kvorum")) as nodes:
         nodes.start()
         nodes.leader()
-        with kvorum.connect(f"{nodes.url}?timeout={START_S}") as db:
+        with unisolated(nodes.url), kvorum.connect(f"{nodes.url}?timeout={START_S}") as db:
             yield ClusterOfTest(nodes, db)

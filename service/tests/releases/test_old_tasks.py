@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+from contextlib import ExitStack
 from functools import partial
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ import pytest
 import kvorum
 from kvorum_client.recipes import jobs as clock
 from kvorum_client.tasks._stored import totals
+from kvorum_client.tasks.eager import EagerWorker
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
 from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output
@@ -90,6 +92,26 @@ def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, 
 
         assert len(db.get("relayed by")) == 23
         assert json.loads(output(release.script("mailer.py", "show"), KVORUM_URL=url)) == mailer.contents(app)
+
+
+def test_old_worker_holds_a_successor_back_and_then_runs_it(make_cluster, tmp_path) -> None:
+    """The first job runs in the test. The old worker gets to a job that is due after the successor."""
+    release = EARLIER[-1]
+    url, states = alone(make_cluster(1), release) + "?values=cbor&timeout=120", []
+    with kvorum.connect(url) as db, ExitStack() as stack:
+        app = kvorum.Tasks(db)
+
+        @app.task(name=mailer.tasks_of(db).tasks["echo"].name)
+        def echo(_):
+            states.append(successor := echo.using(key=7, rerun=True).enqueue("second"))
+            stack.enter_context(working(release, "mailer:app", url, tmp_path))
+            echo.using(delay=0.5).enqueue("later").result(120)
+            states.append(successor.info().state)
+            app.tasks.clear()  # the successor is left to the old worker
+
+        echo.using(key=7).enqueue("first")
+        EagerWorker().run(app)
+        assert (states[0].result(120), states[1]) == ("second", "delayed")
 
 
 def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(make_cluster, tmp_path) -> None:

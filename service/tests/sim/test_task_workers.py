@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import re
 from typing import NamedTuple
@@ -10,8 +11,10 @@ from unittest.mock import patch
 
 import pytest
 
+from kvorum_client import KvorumError
 from kvorum_sim.calls import Violation
 from kvorum_sim.model import Reference
+from kvorum_sim.programs.databases import CODEC, NEVER, SPACE
 from kvorum_sim.programs.joins import Groups
 from kvorum_sim.programs.tasks import TTL_S, Odds, TaskWorkers
 from kvorum_sim.restarts import is_upgraded
@@ -62,7 +65,57 @@ SYNC_S = 0.03
 """Slow commits overlap, so the workers race."""
 
 
-def violation(seed: int, aim: Aim) -> str:
+class Reruns(TaskWorkers):
+    """Beside the other jobs, transactions make changes and enqueue under one key; some of those jobs are cancelled."""
+
+    rerun = True
+
+    def _open(self, place):
+        app = super()._open(place)
+
+        @app.task(name="index", queue="a", attempts=1000, backoff=0.01, keep=1)
+        async def index(tr, number):
+            await asyncio.sleep(0.3)
+            return await self._free(tr, number)
+
+        return app
+
+    async def _produce(self):
+        self.changes = []
+        await asyncio.gather(super()._produce(), self._change())
+
+    async def _change(self):
+        async def change(tr):
+            tr.add("changes")
+            index = self._producer.tasks["index"].using(tr=tr, key=7, rerun=self.rerun)
+            return await index.using(delay=self._chance.choice((0, 0, 0.2))).aenqueue(1), tr.client
+
+        while not self._stopping:
+            with contextlib.suppress(KvorumError):
+                job, tr = await self._producer.connection.db.run(change)
+                self.changes.append((job.id, tr.committed_version))
+                if self._chance.random() < 0.1:
+                    await self._cancel(job)
+            await asyncio.sleep(self._chance.uniform(0, 0.2))
+
+    def judge(self, reference):
+        super().judge(reference)
+        states, claimed, commits = {}, {}, {}
+        for version, _, stored in reference.changes(*(SPACE / "kvorum.tasks").range("job"), 0, NEVER):
+            if stored is not None and (job := CODEC.decode(stored))["task"] == "index":
+                commits.setdefault(version, []).append(job)
+        for version, jobs in sorted(commits.items()):
+            claimed |= {job["id"]: version for job in jobs if job["state"] == "running" != states.get(job["id"])}
+            states |= {job["id"]: job["state"] for job in jobs}
+            now = [*states.values()]
+            if now.count("running") + now.count("waiting") > 1 or now.count("running") + now.count("delayed") > 2:
+                self._world.violated(f"jobs of one key are {now} at version {version}")
+        for job_id, version in self.changes:
+            if states[job_id] == "done" and claimed[job_id] < version:
+                self._world.violated(f"the change of version {version} got no run")
+
+
+def violation(seed: int, aim: Aim, kind: type[TaskWorkers] = TaskWorkers) -> str:
     """What the checks say of an aimed history; empty if all is well."""
     world = World(seed, edge=True)
     for node_id in world.node_ids:
@@ -77,7 +130,7 @@ def violation(seed: int, aim: Aim) -> str:
     async def story() -> None:
         world.start_all()
         await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
-        workers = TaskWorkers(world, revoking=False, odds=aim.odds)
+        workers = kind(world, revoking=False, odds=aim.odds)
         await asyncio.gather(workers.run(), direct(workers))
         workers.judge(Reference(world.records))
 
@@ -105,3 +158,11 @@ def test_bug_of_tasks_is_noticed(bug):
 
     assert seed is not None
     assert violation(seed, aim) == ""
+
+
+def test_each_change_gets_a_run_with_rerun_and_not_with_a_key_alone(monkeypatch):
+    """While workers are struck, and jobs fail and are cancelled."""
+    aim = Aim("got no run", Odds(tasks=("free",), batches=(1,), groups=Groups(pauses_s=(3,))), strikes=3)
+    assert violation(0, aim, Reruns) == ""
+    monkeypatch.setattr(Reruns, "rerun", False)
+    assert aim.finding in violation(0, aim._replace(strikes=0), Reruns)

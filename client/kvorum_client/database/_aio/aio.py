@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._base.interrupts import pass_on, sheltered
 from kvorum_client._connections.tokens import Token
+from kvorum_client.database._aio import isolation
 from kvorum_client.database._aio.aio_transaction import AsyncTransaction, _add_at_once, _set_all
 from kvorum_client.database._aio.changes import AsyncChanges
 from kvorum_client.database._aio.codecs import (
@@ -70,7 +71,7 @@ def connect_async(
 
     The arguments and the URL formats are those of `connect`.
     """
-    address = parse(url)
+    address = isolation.redirected(url) if isolation.is_on else parse(url)
     if address.tls is not None:
         try:
             address.tls.context()

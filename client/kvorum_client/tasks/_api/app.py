@@ -25,7 +25,7 @@ from kvorum_client.tasks._logging import failures, scopes
 from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.records import KEEP_S, Options, current
 from kvorum_client.tasks._stored.schedules import Schedule
-from kvorum_client.tasks._stored.store import COMMON, Store
+from kvorum_client.tasks._stored.store import ANY_RUNNING, COMMON, Store
 from kvorum_client.toolkit import (
     KEY_TTL,
     check_url,
@@ -103,6 +103,7 @@ class Task(Generic[P, R]):
         after: Iterable[JobHandle[Any] | str] | None = None,
         expires: Seconds | datetime | None = None,
         timeout: Seconds | None = None,
+        rerun: bool | None = None,
     ) -> Self:
         """
         Return a copy of the task that enqueues its jobs with these options.
@@ -120,9 +121,9 @@ class Task(Generic[P, R]):
                 through `current_job`.
             expires: The deadline for the job to start: seconds after the enqueue, or a datetime with a time zone.
             timeout: Seconds after which an attempt is stopped, overriding the task's timeout.
+            rerun: With ``key``: if that job is running, add one that runs after it. Further calls return the new job.
         """
         given: dict[str, tuple[Any, Callable[[Any], object]]] = {
-            "tr": (tr, lambda tr: tr),
             "at": (at, _moment),
             "delay": (delay, lambda delay: _seconds("delay", max(seconds_of("delay", delay), 0))),
             "key": (key, lambda key: _short("key", Subspace().pack(key)).hex()),
@@ -134,6 +135,13 @@ class Task(Generic[P, R]):
             "meta": (meta, lambda meta: json.loads(_short("meta", json.dumps(dict(meta)).encode()))),
         }
         checked = {name: check(value) for name, (value, check) in given.items() if value is not None}
+        if tr is not None:
+            checked["tr"] = tr
+        if rerun is not None:
+            checked["rerun"] = rerun
+            if rerun and key is None and "key" not in self._using:
+                msg = "rerun needs a key, as in using(key=7, rerun=True)"
+                raise ValueError(msg)
         other = copy.copy(self)
         other._using = using = self._using | checked  # noqa: SLF001 - a copy
         if "delay" in using and "at" in using:
@@ -156,8 +164,8 @@ class Task(Generic[P, R]):
         if (expires := using.get("expires", self.options.expires)) is not None:
             fields["expires"] = expires.timestamp() if isinstance(expires, datetime) else now + expires
             fields["lane"] = self.name + joins.LANE
-        if "key" in fields and (caller := current.get()) is not None:
-            fields["behind"] = caller.id
+        if "key" in fields:
+            fields |= _behind(using)
         fields |= self.app._carried()  # noqa: SLF001 - of this module
         return fields, encode_value(codec, self.name, [list(args), dict(kwargs)])
 
@@ -445,13 +453,8 @@ class Tasks(ScheduleCalls):
         """Check a schedule; returns its task, and its cron line or interval. A framework returns None to ignore it."""
         must_be(task, Task, "a schedule needs a function with @app.task")
         using = task._using  # noqa: SLF001 - of this module
-        if using.get("after"):
-            msg = "using(after=...) is for one job, not for a schedule"
-            raise ValueError(msg)
+        _must_be_repeatable(using)
         expires, delay = using.get("expires", task.options.expires), using.get("delay", 0)
-        if isinstance(expires, datetime):
-            msg = "a datetime as expires is for one job, not for a schedule: give seconds"
-            raise ValueError(msg)  # noqa: TRY004 - as for the other options of one job
         if expires is not None and expires <= delay:
             msg = f"the schedule would never run: its jobs expire after {expires:g} s, with a delay of {delay:g} s"
             raise ValueError(msg)
@@ -565,6 +568,22 @@ def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) 
         msg = f"{name} must be from {least:g} s to ten years, not {given!r}"
         raise ValueError(msg)
     return seconds
+
+
+def _behind(using: Mapping[str, Any]) -> Record:
+    """The job that may hand its key on to a new one."""
+    if using.get("rerun"):
+        return {"behind": ANY_RUNNING}
+    return {} if (caller := current.get()) is None else {"behind": caller.id}
+
+
+def _must_be_repeatable(using: Mapping[str, Any]) -> None:
+    for name in filter(using.get, ("after", "rerun")):
+        msg = f"using({name}=...) is for one job, not for a schedule"
+        raise ValueError(msg)
+    if isinstance(using.get("expires"), datetime):
+        msg = "a datetime as expires is for one job, not for a schedule: give seconds"
+        raise ValueError(msg)  # noqa: TRY004 - as for the other options of one job
 
 
 def _must_hold_jobs(codec: Any) -> None:

@@ -138,7 +138,13 @@ class ScheduleCalls:
         return self._later("alist_schedules", _listing(prefix, after, limit), tr)
 
     async def _run_schedule(self, store: Store, tr: Any, name: str, caller: Record) -> JobHandle[Any]:
-        return self.job(await stored_schedules.run_now(store, tr, name, caller))
+        try:
+            return self.job(await stored_schedules.run_now(store, tr, name, caller))
+        except stored_schedules.ScheduleNotFoundError:
+            if name not in self.schedules:
+                raise
+        fields, arguments = self.schedules[name].job(store)  # no worker has run it, as in a test
+        return self.job(await store.put(tr, fields | caller | {"state": "waiting", "due": jobs.wall()}, arguments))
 
     def _setting(
         self, name: str, task: Any, cron: Any, every: Any, args: Any, kwargs: Any, timezone: Any, *, overlap: bool

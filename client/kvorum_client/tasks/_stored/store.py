@@ -54,6 +54,8 @@ NO_LANE: Final = "\0" * damage.NAME_BYTES_MAX
 """Stands for the lane of foreign entries that name none. It is too long for the lane of a sound job."""
 BEHIND_S: Final = (0.02, 5.0)
 """The shortest and the longest time after which a successor asks again whether its predecessor has finished."""
+ANY_RUNNING: Final = ""
+"""As ``behind`` for `Store.put`: whichever job has the key, if that job is running. It is never stored."""
 LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
 """Of the large arguments and results that one listing loads."""
 _COPY_BYTES: Final = 16 * 1024
@@ -240,11 +242,11 @@ class Store(schema.Keys):
         """
         await self.check_format(tr, mark=True)
         record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
-        caller = record.pop("behind", None)
+        behind = record.pop("behind", None)
         before = await joins.predecessors(self, tr, record) if "after" in record else None
         if "key" in record:
             holder = await self._holder(tr, record)
-            if holder is not None and holder["id"] != caller:
+            if holder is not None and not self._hands_on(tr, holder, behind):
                 await self._stand_for(tr, holder, record)
                 return holder["id"]
             if holder is not None:
@@ -258,6 +260,13 @@ class Store(schema.Keys):
             joins.review_again(self, tr, record)
             await joins.link(self, tr, record, before)
         return record["id"]
+
+    def _hands_on(self, tr: Transaction, holder: Record, behind: str | None) -> bool:
+        """Whether the holder of a key gets a successor."""
+        if behind != ANY_RUNNING:
+            return holder["id"] == behind
+        tr.add_read_conflict_key(schema.JOB.key(self.space, holder["id"]))  # a claim may come before the commit
+        return holder["state"] == "running"
 
     async def _stand_for(self, tr: Transaction, holder: Record, wanted: Record) -> None:
         """Have the holder of a key stand for a new job: in a queue with workers, and until that job would expire."""

@@ -19,6 +19,7 @@ from django.core.signals import setting_changed
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import TooLargeError
 from kvorum_client.recipes.jobs import new_id
+from kvorum_client.tasks import _at_once
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._stored.records import JobInfo, current
 from kvorum_client.tasks.django import sql
@@ -78,9 +79,9 @@ class SiteTask(Task[P, R]):
             then(job)
 
         if self.app.options.get("ON_COMMIT", True):
-            sql.after_commit(put)
+            sql.after_commit(lambda: _at_once.then_run(self, put))
         else:
-            put()
+            _at_once.then_run(self, put)
         return job
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

@@ -7,7 +7,9 @@ import inspect
 from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
-from django.db import connections
+from django.db import connections, transaction
+
+from kvorum_client.tasks import _at_once
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,8 +21,9 @@ def _of_test(block: Any) -> bool:
 
 
 def _connections() -> list[Any]:
-    """Those of this thread that may be closed."""
-    return [each for each in connections.all(initialized_only=True) if not any(map(_of_test, each.atomic_blocks))]
+    """Those of this thread that may be closed. An eager job may run inside any block of its caller."""
+    is_kept = bool if _at_once.is_on else _of_test
+    return [each for each in connections.all(initialized_only=True) if not any(map(is_kept, each.atomic_blocks))]
 
 
 def _close_broken() -> None:
@@ -81,6 +84,28 @@ class OnCommit:
             self._pending.remove(self._alias)
             if not self._pending:
                 self._action()
+
+
+def commit_in_test(*, unfinished: bool) -> None:
+    """Do what waits for a commit that a ``TestCase`` never makes; if not ``unfinished``, only outside other blocks."""
+    for each in connections.all(initialized_only=True):
+        if unfinished or (each.atomic_blocks and all(map(_of_test, each.atomic_blocks)) and not each.needs_rollback):
+            for _, callback, _ in [*each.run_on_commit]:
+                if isinstance(callback, OnCommit):
+                    callback()
+
+
+def _committing(leave: Callable[..., None]) -> Callable[..., None]:
+    """For the eager mode: inside a ``TestCase``, the end of the outermost ``atomic`` stands for the commit."""
+
+    def leave_and_commit(*arguments: Any) -> None:
+        leave(*arguments)
+        commit_in_test(unfinished=False)
+
+    return leave_and_commit
+
+
+_at_once.wrappings.append((transaction.Atomic, "__exit__", _committing))
 
 
 def after_commit(action: Callable[[], None]) -> None:

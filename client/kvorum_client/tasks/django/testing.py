@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from django.db import connections
-
 from kvorum_client.backends.connection import in_memory
 from kvorum_client.tasks.django.site import site_tasks
-from kvorum_client.tasks.django.sql import OnCommit
+from kvorum_client.tasks.django.sql import commit_in_test
 from kvorum_client.tasks.eager import ATTEMPTS_MAX, EagerWorker
 
 if TYPE_CHECKING:
@@ -45,10 +43,7 @@ class TasksMixin(_Base):
         """
         worker, app, seen = EagerWorker(), site_tasks(alias), list["JobInfo"]()
         while True:
-            for connection in connections.all(initialized_only=True):
-                for _, callback, _ in [*connection.run_on_commit]:
-                    if isinstance(callback, OnCommit):
-                        callback()
+            commit_in_test(unfinished=True)
             if not (more := worker.run(app, delayed=delayed, most=most - len(seen))):
                 return seen
             seen += more

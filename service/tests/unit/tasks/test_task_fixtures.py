@@ -24,3 +24,13 @@ def test_without_a_url_values_are_json(kvorum_backends, monkeypatch):
     monkeypatch.delenv("KVORUM_URL", raising=False)
     with pytest.raises(TypeError, match="values=cbor"):
         kvorum_backends(None).set("order", uuid.uuid4())
+
+
+def test_a_declared_schedule_can_be_run_without_a_worker(kvorum_tasks):
+    """With its arguments, and without overlap."""
+    app = kvorum.Tasks(CBOR)
+    app.schedule("nightly", app.task(name="double")(lambda number: 2 * number), every=86_400, args=[21])
+    assert app.run_schedule("nightly").id == app.run_schedule("nightly").id
+    assert [job.result for job in kvorum_tasks.run(app)] == [42]
+    with pytest.raises(kvorum.ScheduleNotFoundError):
+        app.run_schedule("weekly")

@@ -6,6 +6,7 @@ import asyncio
 
 import pytest
 
+import kvorum
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 
@@ -286,3 +287,84 @@ async def test_purge_leaves_an_earlier_pause_and_outlasts_a_leader(site):
     await asyncio.sleep(15)
     stats = await program.queue.astats()
     assert (stats.waiting, stats.paused) == (0, True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("first_ends", ["done", "retried", "killed"])
+@simulated
+async def test_rerun_keeps_one_job_running_and_one_waiting(site, first_ends):
+    """Later calls join the successor, which keeps its arguments, and waits for all attempts of the first job."""
+    programs_, seen = [Program(site, name) for name in "ab"], []
+
+    async def index(name):
+        seen.append(name)
+        await asyncio.sleep(5)
+        if first_ends == "retried" and len(seen) == 1:
+            raise OSError
+
+    _, task = (each.app.task(name="index")(index).using(key=7, rerun=True) for each in programs_)
+    first = await task.aenqueue("first")
+    assert (await task.aenqueue("joins the first")).id == first.id
+    await programs_[0].work(slots=4)
+    await asyncio.sleep(1)
+    later = [
+        await each.aenqueue(name) for each, name in ((task, "2nd"), (task, "3rd"), (task.using(rerun=False), "4th"))
+    ]
+    assert len({job.id for job in later} - {first.id}) == 1
+    await programs_[1].work(slots=4)
+    if first_ends == "killed":
+        await programs_[0].kill()
+    await later[0].aresult(120)
+    assert seen == ["first"] * (1 + (first_ends != "done")) + ["2nd"]
+    assert (await first.ainfo()).finished_at <= (await later[0].ainfo()).started_at
+
+
+@pytest.mark.slow
+@simulated
+async def test_rerun_notices_a_claim_before_its_commit(site):
+    """The job that was waiting at the enqueue reads the price before the transaction has changed it."""
+    program, read = Program(site, "a"), []
+
+    @program.app.task(name="index")
+    async def index():
+        read.append(await program.db.get("price"))
+        await asyncio.sleep(5)
+
+    async def change(tr):
+        tr.set("price", 12)
+        job = await index.using(tr=tr, key=7, rerun=True).aenqueue()
+        if not read:
+            await program.work()
+            await asyncio.sleep(1)
+        return job
+
+    await index.using(key=7).aenqueue()
+    await (await program.db.run(change)).aresult(60)
+    assert read == [None, 12]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["cancel", "expire"])
+@simulated
+async def test_rerun_after_its_successor_is_gone_waits_again(site, how):
+    """The running job has the key back, so the next call adds another successor."""
+    program = await Program(site, "a").work(slots=4)
+    task = program.nap.using(key=7, rerun=True)
+    await task.aenqueue("first", 20)
+    await asyncio.sleep(1)
+    gone = await task.using(expires=2 if how == "expire" else None).aenqueue("gone")
+    await (gone.acancel() if how == "cancel" else asyncio.sleep(3))
+    last = await task.using(delay=1).aenqueue("last")
+    await asyncio.sleep(10)
+    assert program.begun == ["first"]
+    assert (await last.aresult(60), program.begun) == ("last", ["first", "last"])
+
+
+def test_rerun_needs_a_key_and_is_not_for_schedules():
+    """A stored schedule would lose the option."""
+    app = kvorum.Tasks("memory:")
+    task = app.task(name="index")(lambda: None)
+    with pytest.raises(ValueError, match="needs a key"):
+        task.using(rerun=True)
+    with pytest.raises(ValueError, match=r"rerun=\.\.\.\) is for one job"):
+        app.schedule("often", task.using(key=1, rerun=True), every=60)

@@ -1,0 +1,157 @@
+"""The option ``kvorum_tests`` of pytest, in real runs whose URL names a real database."""
+
+import os
+import subprocess
+import sys
+
+import kvorum
+
+PROGRAM = """
+import asyncio, os
+import kvorum
+
+URL = os.environ["KVORUM_URL"]
+db, app, other, ran = kvorum.connect(), kvorum.Tasks(), kvorum.Tasks(URL + "-other"), []
+db.set(("flag", "at import"), True)
+flags = app.db.mirror("flag")
+
+@app.task
+def note(what, then=None):
+    if then:
+        elsewhere.enqueue(then)
+    ran.append(what)
+    return what
+
+@other.task
+def elsewhere(what):
+    note.enqueue(what)
+
+@app.task
+async def anote(tr, what):
+    await note.using(tr=tr).aenqueue(what)
+
+@app.task(attempts=3, backoff=3600)
+def flaky(failures):
+    ran.append(kvorum.current_job().attempts)
+    assert len(ran) > failures, "not yet"
+
+@app.task
+def for_ever():
+    for_ever.using(delay=60).enqueue()
+
+app.schedule("nightly", note, every=86400, args=["nightly"])
+note.enqueue("at import")
+"""
+ISOLATED = """
+import kvorum, pytest
+from kvorum_client.backends.connection import shared_database, unisolated
+from program import *
+
+def test_all_share_one_store_and_no_job_runs():
+    assert dict(flags) == {("flag", "at import"): True}
+    assert (db.get("real"), app.queue().stats().waiting, ran) == (None, 1, [])
+    assert other.db.count() == 0
+
+@pytest.mark.parametrize("turn", range(2))
+def test_a_fixture_empties_it_and_the_mirror_goes_on(kvorum_tasks, turn):
+    assert (dict(flags), kvorum_tasks.run(app)) == ({}, [])
+    db.set(("flag", turn), True)
+    flags.refresh()
+    assert [*flags] == [("flag", turn)]
+
+def test_a_cluster_needs_no_certificate_and_memory_stays_apart(kvorum_db):
+    with kvorum.connect("kvorums://127.0.0.1:1/app?ca_file=/absent&values=bytes") as secure:
+        assert type(secure.db.client).__name__ == "EmbeddedClient"
+        secure.set("k", b"v")
+    assert kvorum_db.count() == 0
+
+def test_asking_for_the_real_one():
+    with unisolated(URL), kvorum.connect() as real:
+        assert real.get("real") == app.db.get("real") == 1
+    assert shared_database(None).get("real") is None
+"""
+EAGER = """
+import freezegun, pytest
+from kvorum_client.tasks import _at_once
+from program import *
+
+@pytest.fixture(autouse=True)
+def forget():
+    ran.clear()
+
+def test_jobs_of_jobs_follow_and_that_of_the_import_is_dropped():
+    assert note.enqueue("first", "second").result(0) == "first"
+    assert ran == ["first", "second"]
+
+def test_a_transaction_runs_its_jobs_after_the_commit():
+    def body(tr, fails):
+        note.using(tr=tr, key=1).enqueue(fails)
+        note.using(tr=tr, key=1).enqueue("joined")
+        assert ran == []
+        return 1 / (not fails)
+    with pytest.raises(ZeroDivisionError):
+        db.run(lambda tr: body(tr, True))
+    assert (db.run(lambda tr: body(tr, False)), ran) == (1, [False])
+
+def test_async_callers_and_tasks():
+    async def main():
+        await anote.aenqueue("plain")
+        assert ran == ["plain"]
+        async with kvorum.connect_async() as own:
+            await own.run(lambda tr: anote.using(tr=tr).aenqueue("in tr"))
+    asyncio.run(main())
+    anote.enqueue("blocking")
+    assert ran == ["plain", "in tr", "blocking"]
+
+def test_delays_and_retries_do_not_wait_for_a_frozen_clock():
+    with freezegun.freeze_time("2026-02-28"):
+        flaky.using(delay=3600).enqueue(2)
+    assert ran == [1, 2, 3]
+
+def test_the_last_failure_reaches_the_test():
+    with pytest.raises(kvorum.JobFailedError, match="not yet"):
+        flaky.enqueue(3)
+
+def test_workflows_and_schedules():
+    note.using(after=[note.enqueue("part")]).enqueue("sum")
+    app.run_schedule("nightly")
+    assert ran == ["part", "sum", "nightly"]
+
+def test_jobs_that_do_not_end_fail_only_their_own_call(monkeypatch):
+    monkeypatch.setitem(_at_once.EagerWorker.run.__kwdefaults__, "most", 5)
+    with pytest.raises(RuntimeError, match="do not end"):
+        for_ever.enqueue()
+    assert note.enqueue("next").result(0) == "next"
+"""
+
+
+def run(folder, mode, tests, *options):
+    url = f"file:{folder}/real"
+    (folder / "program.py").write_text(PROGRAM)
+    (folder / "conftest.py").write_text("import program")
+    (folder / "test_it.py").write_text(tests)
+    (folder / "pytest.ini").write_text(f"[pytest]\nkvorum_tests = {mode}")
+    with kvorum.connect(url) as real:
+        real.set("real", 1)
+        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:randomly", *options]
+        environment = os.environ | {"KVORUM_URL": url}
+        done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+        assert [*real.keys()] == ["real"]
+    return done.stdout + done.stderr
+
+
+def test_an_isolated_run_leaves_the_real_database_alone(tmp_path):
+    """From the import of ``conftest.py`` on."""
+    assert "\n5 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
+
+
+def test_an_eager_run_runs_each_job_at_its_enqueue(tmp_path):
+    """It is isolated too."""
+    assert "\n7 passed" in (output := run(tmp_path, "eager", EAGER)), output
+
+
+def test_a_run_that_cannot_be_isolated_does_not_begin(tmp_path):
+    """After a misspelt mode, or a plugin that has connected."""
+    assert "must be isolated or eager" in run(tmp_path, "true", "")
+    (tmp_path / "early.py").write_text("import kvorum\ndb = kvorum.connect()")
+    assert "opened before the tests were isolated" in run(tmp_path, "isolated", "", "-p", "early")
