@@ -50,6 +50,10 @@ class Overview:
         self._writes = [edge.methods[name] for name, kind in kinds.items() if kind is CallKind.WRITE]
         self._samples: deque[tuple[float | None, ...]] = deque(maxlen=SAMPLES)
         """Commits, requests and failures a second; median and 99th percentile in milliseconds. The newest last."""
+        self._versions: deque[tuple[float, int]] = deque(maxlen=SAMPLES)
+        """A leader's times, each with its latest version. A follower may apply a version long after its commit."""
+        self._leads: tuple[int, float] | None = None
+        """In which term, and since when."""
         self._totals, self._sampled_at = self._count(), consensus.clock()
         self._texts: dict[bool, tuple[str, float]] = {}
         """With and without figures, and when each was written."""
@@ -65,10 +69,14 @@ class Overview:
 
     def look(self) -> None:
         """Take a sample if one is due; after a pause of the process, the same for each step that it missed."""
-        now = self._consensus.clock()
+        now, standing = self._consensus.clock(), self._consensus.standing
+        if not (standing.is_leader and self._leads and self._leads[0] == standing.term):
+            self._leads = (standing.term, now) if standing.is_leader else None
         steps = int((now - self._sampled_at) / STEP_S)
         if not steps:
             return
+        if self._leads and standing.machine:
+            self._versions.append((now, standing.machine.last_index))
         before, self._totals = self._totals, self._count()
         self._sampled_at += steps * STEP_S
         new = [total - earlier for total, earlier in zip(self._totals, before, strict=True)]
@@ -105,7 +113,13 @@ class Overview:
             "archive": _without_texts(status.get("archive")),
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
+            **self._ages(self._consensus.clock(), with_figures=with_figures),
         }
+
+    def _ages(self, now: float, *, with_figures: bool) -> dict[str, Any]:
+        versions = [(round(now - at, 1), version) for at, version in self._versions if with_figures]
+        retention_s = self._consensus.settings.retention.retention_s
+        return {"versions": versions, "led_s": self._leads and now - self._leads[1], "retention_s": retention_s}
 
 
 def _without_texts(archive: dict[str, Any] | None) -> dict[str, Any] | None:

@@ -191,7 +191,7 @@ class ClusterView:
     def _figures(self, best: Answer) -> dict[str, Any]:
         overview = best.overview
         names = (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s", "archive", "backup_failed")
-        view = {name: overview.get(name) for name in names}
+        view = {name: overview.get(name) for name in (*names, "versions", "led_s", "retention_s")}
         if best.withholds:  # without TLS, the token reaches no other machine
             told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
             view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}

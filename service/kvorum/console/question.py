@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
+from kvorum.console._sessions import HIDDEN, Discreet
 from kvorum.console.source import RefusedError
 from kvorum.console.tree import Folder, within
-from kvorum_client._api.inspection import Inspector
 
 if TYPE_CHECKING:
     from kvorum.console.source import Session, Source, Span
@@ -27,7 +27,7 @@ class Question:
         self.client = session.client
         self.home, self.cbor = Folder(source.home), source.cbor
         self.family = self.text("family") or None
-        self.inspector = Inspector(self.client, self.family)
+        self.inspector = Discreet(self.client, self.family)
 
     def get(self, name: str, kind: type[T]) -> T:
         """An argument; one that is missing is empty, zero or false."""
@@ -54,6 +54,8 @@ class Question:
 
     def key(self) -> bytes:
         """The key that is meant."""
+        if self.hex("key").endswith(HIDDEN):
+            invalid("The console hides sessions, because their names are the login cookies.")
         return self.at_home(self.hex("key"))
 
     def folder(self, name: str | None = None) -> Folder:

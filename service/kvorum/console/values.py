@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
+import pickletools
 import re
+from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from kvorum.console._sessions import starred
 from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
 from kvorum_client._api.notation import jsonable
@@ -22,6 +26,10 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 _STRING_OR_SPACE: Final = re.compile(r'("(?:[^"\\]|\\.)*+")|[ \t\r\n]+')
 _LEGIBLE: Final = re.compile(rb"[ -~]")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,19}")
+_CACHED: Final = re.compile(rb"\0(?:\0{6}\xf0\x7f|.{7}\x41)(?=.)", re.DOTALL)
+"""The head of a back end's value that has no chunks, with a deadline that is infinite or of our time."""
+_CONSTANTS: Final = {"NONE": "None", "NEWTRUE": "True", "NEWFALSE": "False"}
+_LITERAL: Final = re.compile(r"UNICODE|BYTE|INT|LONG\d|FLOAT")
 
 
 def tag_of(value: bytes | None) -> str:
@@ -76,25 +84,45 @@ def cbor_as_json(value: bytes, cbor: Codec | None) -> str | None:
         return None
 
 
+def _cached(value: bytes, limit: int) -> str | None:
+    """What a cache's entry holds. Of a pickle, that is its texts and numbers: nothing is unpickled."""
+    if not (head := _CACHED.match(value)):
+        return None
+    body, parts = value[head.end() :], []
+    with contextlib.suppress(ValueError):
+        for code, argument, _ in islice(pickletools.genops(body), limit // 10) if body[0] == 0x80 else ():
+            parts += [_CONSTANTS.get(code.name) or (_LITERAL.search(code.name) and repr(argument)[:limit])]
+    return " ".join(filter(None, parts))[:limit] or _text(body, limit)
+
+
 def preview(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
     """Its size, and one line of it."""
-    if (decoded := cbor_as_json(value, cbor)) is not None:
+    value = starred(value)
+    if (decoded := _cached(value, PREVIEW_BYTES) or cbor_as_json(value, cbor)) is not None:
         return {"size": len(value), "preview": decoded[:PREVIEW_BYTES], "binary": False}
     text = _text(value, PREVIEW_BYTES)
     line = text if text is not None else _number(value) or _escaped_or_hex(value[:PREVIEW_BYTES])
     return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
 
 
-def shown(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
-    """The forms that a value has, and the one in which to show it first."""
+def _plain_forms(value: bytes) -> tuple[dict[str, str | None], str]:
     text, is_cut = _text(value, SHOWN_BYTES_MAX), len(value) > SHOWN_BYTES_MAX
     as_json = _number(value) or (text if text is not None and not is_cut and _flaw(text) is None else None)
     # Saved as JSON, an integer becomes a counter: digits that were stored as text must stay text.
     is_json = as_json is not None and (text is None or (as_json == text and not _INTEGER.fullmatch(text.strip())))
     forms = {"json": as_json, "text": text, "hex": value[:SHOWN_BYTES_MAX].hex()}
-    first = "json" if is_json else "hex" if text is None else "text"
-    found = {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(value)}
-    if cbor is not None and (decoded := cbor_as_json(value, cbor)) is not None:
+    return forms, "json" if is_json else "hex" if text is None else "text"
+
+
+def shown(original: bytes, cbor: Codec | None = None) -> dict[str, Any]:
+    """The forms that a value has, and the one in which to show it first."""
+    value, is_cut = starred(original), len(original) > SHOWN_BYTES_MAX
+    forms, first = _plain_forms(value)
+    found = {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(original)}
+    found["starred"] = value != original
+    if cached := _cached(value, SHOWN_BYTES_MAX):
+        forms["cached"], found["form"] = cached, "cached"
+    elif cbor is not None and (decoded := cbor_as_json(value, cbor)) is not None:
         forms["cbor"], is_cut = decoded[:SHOWN_BYTES_MAX], is_cut or len(decoded) > SHOWN_BYTES_MAX
         found |= {"form": "cbor", "cut": is_cut, "lossy": is_cut or json.loads(decoded) != cbor.decode(value)}
     return found

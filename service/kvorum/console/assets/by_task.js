@@ -1,7 +1,7 @@
 // The tasks of one queue, each with its counts, failures and run times.
 
 import { h } from "./dom.js";
-import { button, count, counted, empty, link, table } from "./parts.js";
+import { button, count, counted, empty, link, table, taskName } from "./parts.js";
 import { ask, notify, state } from "./state.js";
 import { exact, section } from "./tasks.js";
 
@@ -53,7 +53,7 @@ export function byTaskView(fields, signal) {
       return {
         key: each.task,
         cells: [
-          h("a.entry", { href: to([...COUNTED, "done", "cancelled"].find((name) => each[name])) }, h("strong", h("bdi", each.task))),
+          h("a.entry", { href: to([...COUNTED, "done", "cancelled"].find((name) => each[name])) }, h("strong", taskName(each.task))),
           ...[...COUNTED, "done", "cancelled"].map(number), count(each.failures ?? 0),
           each.done ? exact(each.mean_s) : "–", each.longest_s ? exact(each.longest_s) : each.done ? "< 0.1 s" : "–",
         ],

@@ -49,7 +49,8 @@ function tiles(view) {
   const saved = backup?.bytes != null && bytes(backup.bytes) + (backup.duration_ms == null ? "" : ` in ${duration(backup.duration_ms / 1000)}`);
   const span = view.archive?.window;
   return h("dl.tiles",
-    !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
+    !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`,
+      `term ${count(view.term)}` + (view.led_s && !view.silent ? `, elected ${ago(view.now_ms - 1000 * view.led_s)}` : "")),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
     Object.entries(view.placement ?? {}).map(([domain, { voters: places, survives }]) =>
       tile({ machine: "Machines", zone: "Zones" }[domain], count(Object.values(places).filter((ids) => ids.length).length),

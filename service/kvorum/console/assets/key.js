@@ -91,7 +91,18 @@ function editorCard(page, present) {
       h("div.tools.end", button("Cancel", leave), h("button.primary", editor.isReplacing ? "Save mine anyway" : "Save"))));
 }
 
+/** Versions have no times, but the leader notes its latest one every few seconds. */
+function written(version) {
+  const { versions, step_s: step, silent } = state.cluster.data ?? {};
+  if (!versions?.length || silent) return "–";
+  const place = versions.findIndex(([, latest]) => latest >= version);
+  if (place < 0) return versions.at(-1)[0] < 3 * step ? "just now" : "–";
+  const [age] = versions[place];
+  return `${versions[place - 1]?.[0] - age < 3 * step ? "" : "over "}${duration(age)} ago`;
+}
+
 function historyCard(page, { value }) {
+  const kept = state.cluster.data?.retention_s;
   const draw = ({ values, complete, full }) => {
     const all = [...page.later.filter((event) => event.version > (values[0]?.version ?? 0)), ...values].slice(0, VALUES_SHOWN);
     const row = (event, place) => ({
@@ -99,6 +110,7 @@ function historyCard(page, { value }) {
       cells: [
         h("span.mono", { title: `version ${event.version}` },
           event.type === "before" ? "earlier" : "…" + String(event.version).slice(-6)),
+        h("span.muted", event.type === "before" ? "–" : written(event.version)),
         event.size === undefined
           ? badge(EVENT_TONES[event.type], event.type)
           : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
@@ -108,11 +120,12 @@ function historyCard(page, { value }) {
     const further = () => ((page.isFar = true), page.history.load());
     return [
       all.length
-        ? table(["Version.tight", "Value.wide", "Actions.num.bare"], all.map(row))
+        ? table(["Version.tight", "Written.tight", "Value.wide", "Actions.num.bare"], all.map(row))
         : empty("No earlier values", "The history has no earlier value of this key."),
       h("p.muted.foot",
+        kept && `A replaced value is kept for ${duration(kept)} (mvcc.retention_seconds). `,
         full ? `The latest ${VALUES_SHOWN}.`
-          : complete ? "The history has no older values (mvcc.retention_seconds)." : "Older values were not searched. ",
+          : complete ? "The history has no older values." : "Older values were not searched. ",
         !full && !complete && !page.isFar && button("Look further back", further),
         page.hasGaps && " The key changes so fast that some values are left out."),
     ];

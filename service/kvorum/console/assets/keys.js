@@ -125,7 +125,7 @@ function create({ folder, family }, { home, path, cbor }) {
     !path.length && !home && h("label.check", h("input", { name: "raw", type: "checkbox" }), "Plain bytes, for clients in other languages"),
     field("Value", h("textarea.mono", { name: "text", rows: 5, spellcheck: "false" })),
     h("div.pair",
-      field("Stored as", h("select", { name: "form" }, Object.entries(FORMS).filter(([value]) => cbor || value !== "cbor").map(([value, name]) =>
+      field("Stored as", h("select", { name: "form" }, Object.entries(FORMS).filter(([value]) => value !== "cached" && (cbor || value !== "cbor")).map(([value, name]) =>
         h("option", { value, selected: isRaw && value === "text" }, name)))),
       field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: 315360000, placeholder: "for ever" }))),
     !isRaw && h("small.muted", cbor

@@ -75,6 +75,9 @@ export const names = (path) =>
       step.type === "str" && /^(-?\d+(\.\d+)?)?$/.test(step.name) ? `"${step.name}"` : step.name),
   ]));
 
+/** A task's name, which breaks only between its words. */
+export const taskName = (name) => h("bdi.words", name.split(/(?<=[._:/-])/).map((word) => [word, h("wbr")]));
+
 export const preview = (row) => row.size !== undefined && h("bdi.preview", { class: row.binary && "binary" }, row.preview);
 
 /** When a key ends, as of a resource. */

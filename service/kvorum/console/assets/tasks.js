@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import {
   action, badge, banner, button, bytes, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager,
-  preview, rounded, table,
+  preview, rounded, table, taskName,
 } from "./parts.js";
 import { ask, insist, notify, poll, state } from "./state.js";
 import { valueBox } from "./value.js";
@@ -160,7 +160,7 @@ export function jobsView(fields, signal) {
     cells: [
       h("div.picked",
         canPick() && h("input", { type: "checkbox", "aria-label": `Select ${job.id}`, checked: picked.has(job.id), onchange: pick([job.id]) }),
-        h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", h("bdi", job.task))), call(job))),
+        h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", taskName(job.task))), call(job))),
       job.state === "done" ? job.result && preview(job.result) : [
         job.state === "running" && job.progress && h("div", h("bdi.preview", job.progress)),
         job.error && h("bdi.preview.critical", lastLine(job.error)),
@@ -249,7 +249,7 @@ export function jobView({ app, id }, signal) {
         table(["Job.title", "State"], job.waits_for.map((each) => ({
           key: each.id,
           cells: [
-            h("a.entry", { href: link("job", { app, id: each.id }) }, h("strong", h("bdi", each.task ?? each.id))),
+            h("a.entry", { href: link("job", { app, id: each.id }) }, h("strong", taskName(each.task ?? each.id))),
             badge(TONES[each.state] ?? "critical", each.state ?? "gone"),
           ],
         })))),

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 
-export const FORMS = { cbor: "CBOR", json: "JSON", text: "Text", hex: "Hex" };
+export const FORMS = { cached: "Contents", cbor: "CBOR", json: "JSON", text: "Text", hex: "Hex" };
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
 const INDENT_MAX = 20;
 const COLOURED_MAX = 5000;
@@ -51,13 +51,15 @@ export function draftOf(value, form) {
 
 /** Why a value cannot be edited in this form, if so. */
 export function obstacle(value, form) {
+  if (value.starred) return "This value names a session, and the console shows stars in place of that name.";
+  if (form === "cached") return "These are only the texts and numbers in a cache's entry. Edit it as Hex.";
   if (value.size > (form === "hex" ? 18 : 56) * 1024) return `This value is too large to edit as ${FORMS[form]}. Use kvorum set.`;
   if (form === "cbor" && value.lossy) return "As JSON, this value would lose its types, such as a UUID or bytes. Edit it as Hex.";
   return form === "text" && value.forms.text.includes("\r") && "A browser would change the line ends of this text. Edit it as Hex.";
 }
 
 function content(value, form, isCall) {
-  if (form === "text") return value.forms.text;
+  if (form === "text" || form === "cached") return value.forms[form];
   if (form !== "hex") {
     const parts = (isCall ? laidOutAsCall : laidOut)(value.forms[form]);
     if (parts.length > COLOURED_MAX) return parts.map(([text]) => text).join("");

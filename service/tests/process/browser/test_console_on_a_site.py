@@ -1,0 +1,64 @@
+"""What the console shows of a web site's sessions, cache and tasks, and of the times of changes, in Chromium."""
+
+import pickle
+import re
+import struct
+
+from playwright.sync_api import expect
+
+import kvorum
+
+COOKIE = "q7" * 16
+TASK = "newsletters.subscriptions.tasks.send_confirmation_reminder"
+LINES = """(name) => [...name.childNodes].filter((word) => word.data).map((word) => {
+    const range = new Range();
+    range.selectNode(word);
+    return range.getClientRects().length;
+})"""
+
+
+def test_sessions_are_hidden_and_the_cache_is_legible(ops, root):
+    """A login that happens while the page is open appears without its cookie."""
+    site, head = (root / "site").with_codec("bytes"), struct.pack("<?d", 0, float("inf"))
+    site.set(("django-cache", "value", ":1:cart"), head + pickle.dumps({"tea": 42}, 5))
+    site.set(("django-sessions", "", "value", COOKIE), head + b"signed")
+
+    ops.browse("site", "django-sessions", "''", "value")
+    expect(ops.rows).to_have_count(1)
+    site.set(("django-sessions", "", "value", "z" + COOKIE[1:]), head + b"signed")
+    expect(ops.main.locator(".feed")).to_contain_text("sessions are hidden")
+    ops.inspect("sessions")
+    assert not re.search(f"q7q7|{b'q7q7'.hex()}", ops.page.content())
+    ops.rows.get_by_role("link").click()
+    ops.shows("their names are the login cookies")
+
+    ops.browse("site", "django-cache", "value", key=":1:cart")
+    expect(ops.value).to_have_text("'tea' 42")
+    ops.inspect("cached")
+
+
+def test_history_and_the_leader_have_times(ops, root):
+    """The history also says how long it keeps a value."""
+    root.set("setting", 1)
+    root.set("setting", 2)
+
+    ops.browse(key="setting")
+    expect(ops.cell("current", "Written")).to_have_text(re.compile(r"\d s ago"))
+    ops.shows("A replaced value is kept for 5 min")
+    ops.inspect("history")
+    ops.follow("Cluster")
+    ops.shows(re.compile(r"term \d+, elected \d+ (s|min) ago"))
+    ops.inspect("elected")
+
+
+def test_a_long_task_name_breaks_between_words(ops, root):
+    """Each of its words stands in one line."""
+    app = kvorum.Tasks(root / "names")
+    app.task(name=TASK)(lambda: None).enqueue()
+
+    ops.page.goto(f"{ops.address}#/tasks?app=t{app.store.space.prefix.hex()}")
+    ops.follow("By task")
+    ops.page.set_viewport_size({"width": 1100, "height": 800})
+
+    assert ops.row(TASK).locator("bdi").evaluate(LINES) == [1] * 6
+    ops.inspect("long-name")
