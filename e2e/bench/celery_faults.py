@@ -145,12 +145,11 @@ def frozen(trial: Trial) -> None:
 def long(trial: Trial) -> None:
     """Countdowns and a task that outlast two leases begin once, and the countdowns begin on time."""
     trial.site.staff(2)
-    sent_at, seconds = time.monotonic(), 2.5 * LEASE_S
-    trial.send("task", seconds=seconds)
-    names = [trial.send(f"countdown{number}", countdown=seconds) for number in range(50)]
-    first, *_, last = sorted(trial.site.begun(name).at - sent_at for name in names)
-    trial.verdicts.append(at_least("seconds until the first countdown begins", first, seconds))
-    trial.verdicts.append(at_most("seconds until the last one begins", last, seconds + LEASE_S))
+    trial.send("task", seconds=(seconds := 2.5 * LEASE_S))
+    due = [(time.monotonic() + seconds, trial.send(f"countdown{number}", countdown=seconds)) for number in range(50)]
+    delays = [trial.site.begun(name).at - due_at for due_at, name in due]
+    trial.verdicts.append(at_least("shortest delay of a countdown in seconds", min(delays), 0))
+    trial.verdicts.append(at_most("longest delay of a countdown in seconds", max(delays), LEASE_S))
 
 
 def gil(trial: Trial) -> None:

@@ -39,7 +39,9 @@ def produce(site: Site, seconds: float, rate: float, chance: random.Random) -> l
     """One call in ten sends a chord, and one in ten has a countdown. Most tasks are short."""
     sent, began = [], time.monotonic()
     for number in range(int(seconds * rate)):
-        time.sleep(max(0, began + number / rate - time.monotonic()))
+        if (passed_s := time.monotonic() - began) > seconds:  # a busy machine gets fewer calls
+            break
+        time.sleep(max(0, number / rate - passed_s))
         name = f"t{number}"
         parts = [f"{name}.{part}" for part in range(chance.randint(2, 12))] if number % 10 == 0 else []
         tasks = [site.work(each, seconds=chance.expovariate(10)) for each in parts or [name]]
