@@ -49,8 +49,20 @@ def _ends_task(method: Callable[..., Any]) -> Callable[..., Any]:
     return ended
 
 
+def _end_at_cold_shutdown() -> None:
+    if worker_state.should_terminate is not None and worker_state.should_terminate is not False:  # it may be 0
+        raise WorkerTerminate(worker_state.should_terminate)
+
+
 def _leaves(results: Iterable[Any]) -> list[Any]:
     return [leaf for each in results for leaf in (_leaves(each) if isinstance(each, ResultSet) else [each])]
+
+
+def _members(group: Any) -> tuple[dict[int, Any], dict[int, int], list[Any]]:
+    """The nested groups, the group of each nested task, and the tasks to wait for. Objects are known by their `id`."""
+    nested = {id(each): each for each in group if isinstance(each, ResultSet)}
+    owners = {id(leaf): key for key, each in nested.items() for leaf in _leaves(each)}
+    return nested, owners, [leaf for leaf in _leaves(group) if not (id(leaf) in owners and leaf.ignored)]
 
 
 def _shape(results: Iterable[Any]) -> list[Any]:
@@ -101,8 +113,7 @@ class Backend(KeyValueStoreBackend):
                 except KvorumError as problem:
                     if request is None or getattr(request, "is_eager", False) or not outage.waits_out(problem):
                         raise error(str(problem)) from problem
-                    if worker_state.should_terminate is not None and worker_state.should_terminate is not False:
-                        raise WorkerTerminate(worker_state.should_terminate) from problem
+                    _end_at_cold_shutdown()
                     Bridge(self._db).run(pause(outage, problem))
 
     def get(self, key: str) -> Any:
@@ -198,19 +209,25 @@ class Backend(KeyValueStoreBackend):
         self._ensure_not_eager()
         bridge, waiting = Bridge(self._db), dict[bytes, list[Any]]()
         deadline = math.inf if options.get("timeout") is None else monotonic() + options["timeout"]
+        known: list[Any] = []
         for each in results:
-            if each._cache is None:
-                waiting.setdefault(bridge.db.space.pack(("result", self.get_key_for_task(each.id))), []).append(each)
-        yield [each for each in results if each._cache is not None]
+            key = bridge.db.space.pack(("result", self.get_key_for_task(each.id)))
+            (known if each._cache else waiting.setdefault(key, [])).append(each)
+        yield known
         for pairs in follow(bridge, waiting, deadline, options.get("interval") or 0.5):
-            ready = []
-            for key, meta in ((key, self.decode_result(value)) for key, value in pairs if value and key in waiting):
-                if options.get("on_message"):
-                    options["on_message"](meta)
-                for each in waiting.pop(key) if meta["status"] in states.READY_STATES else ():
-                    each._maybe_set_cache({**meta})
-                    ready.append(each)
-            yield ready
+            yield [each for key, value in pairs for each in self._tell(waiting, key, value, options.get("on_message"))]
+
+    def _tell(self, waiting: dict[bytes, list[Any]], key: bytes, value: bytes | None, on_message: Any) -> list[Any]:
+        """Pass a state on, and return the results that it has made ready."""
+        if value is None or key not in waiting:
+            return []
+        meta = self.decode_result(value)
+        if on_message is not None:
+            on_message(meta)
+        ready = waiting.pop(key) if meta["status"] in states.READY_STATES else []
+        for each in ready:
+            each._maybe_set_cache({**meta})
+        return ready
 
     def wait_for_pending(self, result: Any, *, propagate: bool = True, callback: Any = None, **options: Any) -> Any:
         # Celery's own part of on_interval raises a parent's exception. It reads each parent, so it awaits a failure.
@@ -225,9 +242,8 @@ class Backend(KeyValueStoreBackend):
         return result.maybe_throw(propagate=propagate, callback=callback)
 
     def iter_native(self, result: Any, on_interval: Any = None, **options: Any) -> Iterator[tuple[Any, Any]]:
-        nested = {id(each): each for each in result.results if isinstance(each, ResultSet)}
-        owners = {id(leaf): key for key, each in nested.items() for leaf in _leaves(each)}
-        for ready in self._settle([r for r in _leaves(result) if not (id(r) in owners and r.ignored)], options):
+        nested, owners, leaves = _members(result)
+        for ready in self._settle(leaves, options):
             for each in ready:
                 if id(each) not in owners:
                     yield each.id, each._cache
