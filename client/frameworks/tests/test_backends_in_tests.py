@@ -27,7 +27,7 @@ def site(tmp_path_factory):
     made = KvorumCache(url, {}), storage_from_string(f"kvorum+{url}"), KvorumStore(url), KvorumSaver(url)
     made[0].set("n", "of the site")
     yield url, *made
-    assert (made[0].get("n"), shared_database(url).count()) == ("of the site", 1)
+    assert (made[0].get("n"), shared_database(url).count(("django-cache", "value"))) == ("of the site", 1)
     _databases.pop(url).close()
 
 

@@ -24,6 +24,7 @@ from tests.releases.surface import described
 
 SIGNATURES = {
     "django.KvorumCache.__init__": "(location, params)",
+    "cache.Cache.__init__": "(db=None, name='default', *, max_bytes=None, max_entries=None)",
     "django.SessionStore.__init__": "(session_key=None)",
     "key_value.KvorumStore.__init__": "(db=None, *, default_collection=None)",
     "langgraph.KvorumSaver.__init__": "(db=None, *, serde=None)",

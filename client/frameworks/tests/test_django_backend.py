@@ -53,14 +53,14 @@ def test_a_counter_keeps_its_timeout(db):
     assert cache.get("hits") is None
     with pytest.raises(ValueError, match="not found"):
         cache.incr("hits")
-    while db.count():
+    while db.count(("django-cache", "value")):
         time.sleep(0.05)
 
 
 def test_long_timeouts(db):
     """Two years is a TTL like any other; a hundred is more than one can be."""
     cache.set("two", 2, 2 * YEAR)
-    (key,) = db.keys()
+    (key,) = db.keys(("django-cache", "value"))
     assert db.ttl(key) == pytest.approx(2 * YEAR, rel=0.01)
     cache.set("hundred", 100, 100 * YEAR)
     assert cache.get_many(["two", "hundred"]) == {"two": 2, "hundred": 100}
@@ -81,7 +81,7 @@ async def test_more_than_a_value_or_a_transaction_holds(db):
     assert await cache.ahas_key("large")
     assert await cache.aget_many([*data, "missing"]) == data
     await cache.adelete_many(data)
-    assert db.count() == 0
+    assert [*db.keys()] == [("django-cache", "ledger", "", "state")]
 
 
 @pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
@@ -202,7 +202,7 @@ def test_wrong_settings_are_named():
     """A list of servers, as for Redis, its URL or its options; sessions beside another cache."""
     with pytest.raises(ImproperlyConfigured, match="no URL of kvorum"):
         KvorumCache("redis://a", {})
-    with pytest.raises(ImproperlyConfigured, match=r"no OPTIONS \(timeout\)"):
+    with pytest.raises(ImproperlyConfigured, match="remove timeout from .* part of LOCATION"):
         KvorumCache("kvorum://a", {"OPTIONS": {"timeout": 1, "MAX_ENTRIES": 5}})
     with pytest.raises(ImproperlyConfigured, match="one URL"):
         KvorumCache(["kvorum://a", "kvorum://b"], {})

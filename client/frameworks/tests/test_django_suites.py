@@ -33,7 +33,7 @@ def shared_file(tmp_path_factory):
 
 
 class TestCache(OnKvorum, cache_tests.BaseCacheTests, TestCase):
-    test_cull = test_zero_cull = test_cull_delete_when_store_empty = None  # nothing is evicted
+    test_cull = test_zero_cull = test_cull_delete_when_store_empty = None  # they count on CULL_FREQUENCY
 
 
 class TestCacheOnCluster(TestCache):

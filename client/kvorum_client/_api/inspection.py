@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._calls.batches import operation
@@ -31,6 +33,16 @@ class Inspector:
         endpoint, timeout_s = endpoint or self.client.endpoints[0], self._caller.settings.status_timeout_s
         reply = await self._caller.call_node(endpoint, "getStatus", {"with_overview": True}, timeout_s)
         return node_status(endpoint, reply), json.loads(reply.overview or "{}")
+
+    async def usage(self) -> tuple[int, int, int]:
+        """The size of the store's files, its limit (0 if unknown), and the oldest readable version."""
+        reply = await self._caller.call("getStatus", {"with_overview": True})
+        figures, directory = json.loads(reply.overview or "{}"), getattr(self.client, "_volume", None)
+        stored, capacity = figures.get("bytes", 0), figures.get("quota_bytes", 0)
+        if directory and not capacity:  # the log and the headroom take up to half of a volume
+            with contextlib.suppress(OSError):
+                capacity = (stored + shutil.disk_usage(directory).free) // 2
+        return stored, capacity, reply.low_watermark or 0
 
     async def user_of(self, token: str) -> str:
         """Whom a token belongs to. It is sent to the first endpoint as it is: the connection must be a private one."""

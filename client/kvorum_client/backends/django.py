@@ -11,15 +11,23 @@ Async methods run the blocking ones in Django's thread for that, because picklin
 
 from __future__ import annotations
 
+import dataclasses
+import fnmatch
+import glob
 import math
 import pickle
+import re
+import threading
 from functools import cached_property
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvorum_client.backends._entries import CacheStats, Entries, budget
+from kvorum_client.backends._lock import CacheLock, LockError
 from kvorum_client.backends.breaker import OUTAGE, guarded
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
-from kvorum_client.backends.values import Head, Name, Values, fitting
+from kvorum_client.backends.values import Head, Name, fitting
 from kvorum_client.toolkit import check_url
 from kvorum_idl._clock import wall
 
@@ -28,18 +36,20 @@ with extra("django"):
     from django.conf import settings
     from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
     from django.core.cache import caches
-    from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+    from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache, default_key_func
     from django.core.exceptions import ImproperlyConfigured
     from django.core.signals import setting_changed
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterable, Mapping
 
-    from kvorum_client.database import AsyncTransaction
-
-__all__ = ["KvorumCache", "SessionStore"]
+__all__ = ["KvorumCache", "LockError", "SessionStore"]
 
 T = TypeVar("T")
+
+_OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS")
+_SESSION: Final = re.compile(r"django\.contrib\.sessions\.cache(?!d_db)")
+"""How Django's engine ``cache`` begins its keys."""
 
 
 def _pickled(value: Any) -> bytes:
@@ -79,9 +89,15 @@ class KvorumCache(BaseCache):
             msg = f"LOCATION must be one URL, such as 'kvorum://host1,host2/app' or 'file:./app-data', not {location!r}"
             raise ImproperlyConfigured(msg)
         options = params.get("OPTIONS", {})
-        if unknown := sorted(options.keys() - {"MAX_ENTRIES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS"}):
-            msg = f"kvorum takes no OPTIONS ({', '.join(unknown)}): put them into LOCATION, as in ?timeout=2"
+        if unknown := sorted(options.keys() - _OPTIONS):
+            msg = f"remove {', '.join(unknown)} from the cache's OPTIONS: kvorum takes only {', '.join(_OPTIONS)}. "
+            msg += "Timeouts and logins are part of LOCATION, as in ?timeout=2&token_file=/path"
             raise ImproperlyConfigured(msg)
+        try:
+            entries = options.get("MAX_ENTRIES", params.get("max_entries"))
+            self._limits = budget("MAX_ENTRIES", entries or None), budget("MAX_BYTES", options.get("MAX_BYTES"))
+        except ValueError as problem:
+            raise ImproperlyConfigured(problem) from None
         if isinstance(params.get("TIMEOUT"), float):
             self.default_timeout = params["TIMEOUT"]  # Django would make 0 of 0.5
         self._ignores_outages = bool(options.get("IGNORE_EXCEPTIONS"))
@@ -103,8 +119,10 @@ class KvorumCache(BaseCache):
         return Connection(self._url, pinned=False)
 
     @property
-    def _values(self) -> Values:
-        return self._connection.values("django-cache")
+    def _entries(self) -> Entries:
+        # With a KEY_FUNCTION, a stored key tells neither whose it is nor whether it is a session.
+        strays = None if self.key_func is not default_key_func else (self.make_key(""), _SESSION)
+        return Entries(self._connection.values("django-cache"), str(self.key_prefix), self._limits, strays)
 
     def _run(self, work: Coroutine[Any, Any, T], in_outage: T) -> T:
         """``in_outage`` is the result then, with ``IGNORE_EXCEPTIONS``."""
@@ -124,45 +142,47 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """The value of a key, or ``default``."""
-        found = self._run(self._values.get(self._key(key, version)), None)
+        missing: list[bytes | None] = [None]
+        (found,) = self._run(self._entries.get_many([self._key(key, version)]), missing)
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return a dict of the keys that exist and their values, from one snapshot."""
         keys = [*keys]
         missing: list[bytes | None] = [None] * len(keys)
-        found = self._run(self._values.get_many([self._key(key, version) for key in keys]), missing)
+        found = self._run(self._entries.get_many([self._key(key, version) for key in keys]), missing)
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Return whether a key exists."""
-        return self._run(self._values.exists(self._key(key, version)), in_outage=False)
+        return self._run(self._entries.values.exists(self._key(key, version)), in_outage=False)
 
-    def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
-        """Write a key."""
-        self.set_many({key: value}, timeout, version)
+    def set(
+        self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None, *, nx: bool = False
+    ) -> bool:
+        """Write a key, with ``nx`` only if it does not exist. Returns whether it was written."""
+        return self.add(key, value, timeout, version) if nx else not self.set_many({key: value}, timeout, version)
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        """Set several keys. Returns the keys that failed: none, or all if ``IGNORE_EXCEPTIONS`` hid an outage."""
-        values = {self._key(key, version): _pickled(value) for key, value in data.items()}
-        store, until = self._values, self._until(timeout)
-
-        async def failed() -> list[Any]:
-            await store.set_many(values, until)
-            return []
-
-        return self._run(failed(), [*data])
+        """Set several keys. Returns those that were dropped, or all if ``IGNORE_EXCEPTIONS`` hid an outage."""
+        names = {key: self._key(key, version) for key in data}
+        values = {names[key]: _pickled(value) for key, value in data.items()}
+        is_kept = all(_SESSION.match(str(key)) for key in data)
+        dropped = self._run(self._entries.set_many(values, self._until(timeout), is_kept=is_kept), {*values})
+        return [key for key in data if names[key] in dropped]
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Atomically set a key if it does not exist, and return whether it was set."""
-        name, pickled = self._key(key, version), _pickled(value)
-        return self._run(self._values.set_if(name, pickled, self._until(timeout), exists=False), in_outage=False)
+        values, is_kept = {self._key(key, version): _pickled(value)}, bool(_SESSION.match(str(key)))
+        return self._run(
+            self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept), in_outage=False
+        )
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a new timeout for a key, and return whether the key exists."""
-        return self._run(self._values.touch(self._key(key, version), self._until(timeout)), in_outage=False)
+        return self._run(self._entries.touch(self._key(key, version), self._until(timeout)), in_outage=False)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """
@@ -170,32 +190,76 @@ class KvorumCache(BaseCache):
 
         The key keeps its timeout; a missing key raises ValueError.
         """
-        name, values = self._key(key, version), self._values
-
-        async def added(tr: AsyncTransaction) -> Any:
-            (head,) = await values.heads(tr, [name])
-            if head is None or (found := await values.whole(tr, name, head)) is None:
-                return None
-            total = _unpickled(found) + delta
-            await values.put(tr, {name: Head(False, head.until, _pickled(total))})
-            return total
-
-        if (total := self._run(values.db.run(added), None)) is None:
+        codec = SimpleNamespace(loads=_unpickled, dumps=_pickled)
+        if (total := self._run(self._entries.increment(self._key(key, version), delta, codec), None)) is None:
             msg = f"Key '{key}' not found"
             raise ValueError(msg)
         return total
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         """Delete a key, and return whether it existed."""
-        return bool(self._run(self._values.remove_many([self._key(key, version)]), 0))
+        return bool(self._run(self._entries.remove_many([self._key(key, version)]), 0))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Delete keys."""
-        self._run(self._values.remove_many([self._key(key, version) for key in keys]), 0)
+        self._run(self._entries.remove_many([self._key(key, version) for key in keys]), 0)
 
     def clear(self) -> None:
         """Delete the keys of all caches at this URL, and nothing else: `SessionStore` keeps its sessions."""
-        self._run(self._values.clear(), None)
+        self._run(self._entries.values.db.clear(), None)
+
+    def stats(self) -> CacheStats:
+        """Return what this process has counted, without a request."""
+        return dataclasses.replace(self._entries.stats)
+
+    # These have the signatures and results of django-redis.
+
+    def ttl(self, key: Any, version: int | None = None) -> int | None:
+        """Return the seconds that a key has left: 0 if it is missing, and None if it has no timeout."""
+        values, name = self._entries.values, self._key(key, version)
+        missing: list[Head | None] = [None]
+        (head,) = self._run(values.db.run(lambda tr: values.heads(tr, [name])), missing)
+        return 0 if head is None else None if head.until == math.inf else round(head.until - wall())
+
+    async def _matching(self, pattern: str, version: int | None, prefix: str | None = None) -> list[str]:
+        pattern = re.sub(r"\\(.)|\[\^", lambda found: glob.escape(found[1]) if found[1] else "[!", pattern)
+        prefix = glob.escape(str(self.key_prefix if prefix is None else prefix))
+        pattern = self.key_func(pattern, prefix, self.version if version is None else version)
+        keys = self._entries.values.db.keys("value", prefix=("value", re.split(r"[*?[]", pattern)[0]))
+        return [key[1] async for key in keys if fnmatch.fnmatchcase(key[1], pattern)]
+
+    def keys(self, search: str, version: int | None = None) -> list[str]:
+        """Return the keys that match a pattern such as ``user:*``."""
+        start = self.make_key("", version)
+        return [key.removeprefix(start) for key in self._run(self._matching(search, version), [])]
+
+    def delete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        *,
+        itersize: int | None = None,  # noqa: ARG002
+    ) -> int:
+        """Delete the keys that match a pattern, and return how many there were."""
+        keys = self._run(self._matching(pattern, version, prefix), [])
+        return self._run(self._entries.remove_many([(key,) for key in keys]), 0)
+
+    def lock(
+        self,
+        key: Any,
+        version: int | None = None,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        blocking: bool = True,  # noqa: FBT001, FBT002
+        blocking_timeout: float | None = None,
+        *,
+        thread_local: bool = True,
+    ) -> CacheLock:
+        """Return a lock for ``with`` or ``acquire``. It is never evicted, and `clear` leaves it."""
+        db = (self._connection.blocking / "django-locks").with_codec("bytes")
+        local = threading.local() if thread_local else SimpleNamespace()
+        return CacheLock(db, self._key(key, version)[0], timeout, sleep, blocking, blocking_timeout, local)
 
     # Django's own versions of these go key by key, and its `aincr` is not atomic and resets the timeout.
 

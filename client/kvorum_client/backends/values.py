@@ -58,6 +58,11 @@ class Head(NamedTuple):
     """When it ends, in seconds since 1970; infinite if it stays."""
     body: bytes
 
+    @property
+    def size(self) -> int:
+        """Of the value; that of a split one is rounded up."""
+        return int(_CHUNKS.unpack(self.body)[1] * CHUNK_BYTES) if self.is_split else len(self.body)
+
 
 def fitting(key: str) -> str | bytes:
     """A key that nobody lists, and that may come from a request: itself, or a hash if it is long or not Unicode."""
@@ -78,12 +83,14 @@ def _head(stored: bytes | None) -> Head | None:
     return Head(is_split, until, stored[_HEAD.size :]) if until > wall() else None
 
 
-def _ttl(until: float) -> float | None:
+def ttl_until(until: float) -> float | None:
+    """The TTL of a key that ends then."""
     left = until - wall()
     return None if left > TTL_MAX_S else max(left, TTL_MIN_S)
 
 
-def _batches(values: Mapping[Name, bytes]) -> Iterator[dict[Name, bytes]]:
+def batches(values: Mapping[Name, bytes]) -> Iterator[dict[Name, bytes]]:
+    """Parts that each fit into a commit."""
     batch: dict[Name, bytes] = {}
     size = 0
     for key, value in values.items():
@@ -172,7 +179,7 @@ class Values:
 
     async def set_many(self, values: Mapping[Name, bytes], until: float = math.inf) -> None:
         """Write any number of values, in as many commits as that takes."""
-        for batch in _batches(values):
+        for batch in batches(values):
             await self.write(batch, until)
 
     async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
@@ -233,7 +240,7 @@ class Values:
         """Write heads, and have their chunks end with them."""
         await self._drop_chunks(tr, [*heads], but={head.body for head in heads.values() if head.is_split})
         for key, head in heads.items():
-            ttl = _ttl(head.until)
+            ttl = ttl_until(head.until)
             tr.set(("value", *key), _HEAD.pack(head.is_split, head.until) + head.body, ttl=ttl)
             if not head.is_split:
                 continue
@@ -247,13 +254,17 @@ class Values:
                 else:
                     tr.expire(("chunks", *key, upload, number), ttl)
 
-    async def touch(self, key: Name, until: float) -> bool:
+    async def touch(
+        self, key: Name, until: float, also: Callable[[AsyncTransaction, Name, Head], None] | None = None
+    ) -> bool:
         """Give a value another deadline; returns whether there is one."""
 
         async def touched(tr: AsyncTransaction) -> bool:
             (head,) = await self.heads(tr, [key])
             if head is not None:
-                await self.put(tr, {key: head._replace(until=until)})
+                await self.put(tr, {key: (head := head._replace(until=until))})
+                if also:
+                    also(tr, key, head)
             return head is not None
 
         try:
@@ -263,19 +274,28 @@ class Values:
 
     # --- deleting -----------------------------------------------------------------------------------------------------
 
-    async def remove_many(self, keys: Iterable[Name]) -> int:
+    async def remove_many(
+        self, keys: Iterable[Name], also: Callable[[AsyncTransaction, Name], None] | None = None
+    ) -> int:
         """Delete any number of values; returns how many there were."""
 
         async def removed(tr: AsyncTransaction) -> int:
             heads = await self.heads(tr, batch)
             await self._drop_chunks(tr, [key for key, head in zip(batch, heads, strict=True) if head and head.is_split])
             tr.delete_many([("value", *key) for key in batch])
+            for key in itertools.compress(batch, heads) if also else ():
+                also(tr, key)  # type: ignore[misc]
             return sum(head is not None for head in heads)
 
         left, count = iter(dict.fromkeys(keys)), 0
         while batch := [*itertools.islice(left, COMMIT_VALUES)]:
             count += await self.db.run(removed)
         return count
+
+    async def discard(self, tr: AsyncTransaction, keys: Sequence[Name]) -> None:
+        """Delete values without fetching them."""
+        await self._drop_chunks(tr, keys)
+        tr.delete_many([("value", *key) for key in keys])
 
     async def _drop_chunks(self, tr: AsyncTransaction, keys: Sequence[Name], but: Collection[bytes] = ()) -> None:
         """Delete the published chunks of values; those that others are uploading stay."""

@@ -1,0 +1,60 @@
+"""A cache for any program: ``Cache("kvorum://host/app", max_bytes=100_000_000)``."""
+
+from __future__ import annotations
+
+import dataclasses
+import math
+import pickle
+from typing import TYPE_CHECKING, Any
+
+from kvorum_client.backends._entries import CacheStats, Entries, budget
+from kvorum_client.backends.connection import Connection
+from kvorum_client.backends.values import fitting
+from kvorum_client.toolkit import Seconds, ttl_of
+from kvorum_idl._clock import wall
+
+if TYPE_CHECKING:
+    from kvorum_client.database import Database
+
+__all__ = ["Cache", "CacheStats"]
+
+
+class Cache:
+    """Pickled values under text keys. All processes that give the same database and ``name`` share it."""
+
+    def __init__(
+        self,
+        db: str | Database | None = None,
+        name: str = "default",
+        *,
+        max_bytes: int | None = None,
+        max_entries: int | None = None,
+    ) -> None:
+        self._connection, self._name = Connection(db), name
+        self._limits = budget("max_entries", max_entries), budget("max_bytes", max_bytes)
+
+    @property
+    def _entries(self) -> Entries:
+        return Entries(self._connection.values("kvorum.cache", self._name), "", self._limits, None)
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Return the value of a key, or ``default``."""
+        (found,) = self._connection.run(self._entries.get_many([(fitting(key),)]))
+        return default if found is None else pickle.loads(found)  # noqa: S301 - docs/python/cache.md says whom that trusts
+
+    def set(self, key: str, value: Any, *, ttl: Seconds | None = None) -> bool:
+        """Write a key. Returns False if the write was dropped; the key is then missing."""
+        until = math.inf if ttl is None else wall() + ttl_of(ttl)
+        return not self._connection.run(self._entries.set_many({(fitting(key),): pickle.dumps(value, 5)}, until))
+
+    def delete(self, key: str) -> bool:
+        """Delete a key, and return whether it existed."""
+        return bool(self._connection.run(self._entries.remove_many([(fitting(key),)])))
+
+    def clear(self) -> None:
+        """Delete all keys of this cache."""
+        self._connection.run(self._entries.values.db.clear())
+
+    def stats(self) -> CacheStats:
+        """Return what this process has counted, without a request."""
+        return dataclasses.replace(self._entries.stats)
