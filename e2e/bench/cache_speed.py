@@ -2,7 +2,7 @@
 Django's `cache.set` on three nodes of kvorum, with a budget and without, beside django-redis, in alternating rounds.
 
 One thread writes new keys. The bounded cache is full from the start, so each write evicts an entry. Redis has two
-replicas and syncs every write; each of its writes waits for one replica's disk. Needs `redis-server` on PATH.
+replicas and syncs every write; each of its writes waits for one replica, by WAIT. Needs `redis-server` on PATH.
 """
 
 import itertools
@@ -14,7 +14,6 @@ from typing import Any
 
 from bench.celery_speed import counts, for_each
 from bench.clusters import BenchError, Cluster, Kvorum, Redis
-from bench.programs_stores import RedisStore
 from bench.runner import Harness, Parser, alternate
 from bench.verdicts import at_least
 
@@ -25,8 +24,7 @@ def one_round(name: str, write: Callable[[str, bytes], object], cluster: Cluster
     """Returns the writes a second, and prints the requests for each."""
     value, done, before, began = os.urandom(options.bytes), 0, counts(cluster), time.monotonic()
     while (seconds := time.monotonic() - began) < options.seconds:
-        if not write(f"page{next(_numbers)}", value):
-            raise BenchError(f"{name} dropped a write")
+        write(f"page{next(_numbers)}", value)
         done += 1
     for_each(f"a write, {name}", done, counts(cluster) - before)
     return done / seconds
@@ -55,13 +53,11 @@ def run(harness: Harness) -> None:
             "redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"redis://{redis.leader}/0"},
         }
     )
-    bounded, theirs, synced = caches["bounded"], caches["redis"], RedisStore(str(redis.leader))
-    synced.db = theirs.client.get_client()  # WAITAOF waits for the writes of its own connection
+    bounded, theirs = caches["bounded"], caches["redis"]
 
-    def to_redis(key: str, value: bytes) -> object:
-        written = theirs.set(key, value)
-        synced._wait_for_disks()  # noqa: SLF001 - of this package
-        return written
+    def to_redis(key: str, value: bytes) -> None:
+        theirs.set(key, value)
+        theirs.client.get_client().wait(1, 0)  # one thread has one connection, whose writes WAIT waits for
 
     bounded.set_many({f"first{number}": bytes(options.bytes) for number in range(options.entries)})
     sides = {
@@ -72,6 +68,8 @@ def run(harness: Harness) -> None:
     rates = alternate({name: partial(one_round, name, *side, options) for name, side in sides.items()}, options.rounds)
     if not options.entries <= (held := len(bounded.keys("*"))) <= options.entries + 150:
         raise BenchError(f"the bounded cache holds {held} entries")
+    if bounded.stats().dropped or caches["default"].stats().dropped or caches["default"].stats().evictions:
+        raise BenchError("the volume is too small: writes were dropped, or the unbounded cache has evicted")
     harness.ratio("bounded writes a second / Redis", rates["bounded"], rates["Redis"])
     ratio = harness.ratio("bounded writes a second / unbounded", rates["bounded"], rates["unbounded"])
     harness.verdicts.append(at_least("a bounded cache's rate / an unbounded one's", ratio, 0.8))

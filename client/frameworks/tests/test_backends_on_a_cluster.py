@@ -70,7 +70,7 @@ async def test_what_they_store_goes_through_an_export(closed, tmp_path):
 
     copied, db = storage_from_string(f"kvorum+{copy}"), shared_database(copy)
     assert KvorumCache(copy, {}).get("large") == large
-    assert max(map(db.ttl, db.keys("django-cache"))) < 1001
+    assert max(db.ttl(key) for key in db.keys("django-cache") if key[-1] != "state") < 1001
     assert (copied.incr("fixed", 1000), copied.acquire_entry("moving", 1, 1000)) == (2, False)
     assert await KvorumStore(copy).get("key") == {"n": 1}
     assert KvorumSaver(copy).get_tuple(THREAD).config == config

@@ -42,7 +42,7 @@ def test_a_crawler_evicts_no_session_lock_or_other_cache(settings):
             session["user"] = "ana"
             session.save()
             session.save()
-        assert [other.set("key", 1), cache.add("lock", 1), cache.lock("report").acquire()] == [True] * 3
+        assert [other.set("key", 1, nx=True), cache.add("lock", 1), cache.lock("report").acquire()] == [True] * 3
         crawl()
         assert [type(session)(session.session_key)["user"] for session in sessions] == ["ana", "ana"]
         assert (other.get("key"), cache.add("lock", 2), cache.lock("report").locked()) == (1, False, True)
@@ -91,7 +91,7 @@ def test_ttl_and_nx():
     assert [cache.set("a", 1, 10_000, nx=True), cache.set("a", 2, nx=True), cache.set("b", 1, None)] == [
         True,
         False,
-        True,
+        None,
     ]
     assert (cache.get("a"), cache.ttl("b"), cache.ttl("c")) == (1, None, 0)
     assert 9000 < cache.ttl("a") <= 10_000

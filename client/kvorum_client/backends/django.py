@@ -159,9 +159,12 @@ class KvorumCache(BaseCache):
 
     def set(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None, *, nx: bool = False
-    ) -> bool:
-        """Write a key, with ``nx`` only if it does not exist. Returns whether it was written."""
-        return self.add(key, value, timeout, version) if nx else not self.set_many({key: value}, timeout, version)
+    ) -> bool | None:
+        """Write a key. With ``nx`` this is `add`, and returns what that does."""
+        if nx:
+            return self.add(key, value, timeout, version)
+        self.set_many({key: value}, timeout, version)
+        return None
 
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
