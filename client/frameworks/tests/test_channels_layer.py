@@ -1,0 +1,339 @@
+"""The layer for Django Channels. Two layers on one URL stand for two processes."""
+
+import asyncio
+import math
+import multiprocessing
+import os
+import re
+
+import freezegun
+import pytest
+from asgiref.sync import async_to_sync
+from channels.exceptions import ChannelFull, InvalidChannelLayerError, MessageTooLarge
+from channels.generic.websocket import AsyncWebsocketConsumer
+from channels.layers import get_channel_layer
+from channels.testing import WebsocketCommunicator
+from django.test import override_settings
+
+import kvorum
+from kvorum.testing import LocalCluster
+from kvorum_client import Transaction, Watch
+from kvorum_client.backends.channels import KvorumChannelLayer as Layer
+from kvorum_client.backends.connection import in_memory
+
+WAIT_S = 60
+SETTINGS = {"default": {"BACKEND": "kvorum_client.backends.channels.KvorumChannelLayer", "CONFIG": {"url": "memory:"}}}
+
+
+@pytest.fixture
+def db():
+    with kvorum.connect("memory:") as opened:
+        yield opened
+
+
+async def member(layer, *groups):
+    channel = await layer.new_channel()
+    for group in groups:
+        await layer.group_add(group, channel)
+    return channel
+
+
+async def numbers(layer, channel, count):
+    async with asyncio.timeout(WAIT_S):
+        return [(await layer.receive(channel))["n"] for _ in range(count)]
+
+
+async def rest(layer, channel, sender=None):
+    """What arrives before a last message."""
+    await (sender or layer).send(channel, {"n": "end"})
+    found = []
+    while found[-1:] != ["end"]:
+        found += await numbers(layer, channel, 1)
+    return found[:-1]
+
+
+async def at_once(layer, calls):
+    """On the database's own loop, so that no commit falls between two of the calls."""
+
+    async def gathered():
+        await asyncio.gather(*calls)
+
+    await layer._connection.arun(gathered())
+
+
+def spy(monkeypatch, kind, name):
+    calls, real = [], getattr(kind, name)
+    monkeypatch.setattr(kind, name, lambda self, *given: calls.append((self, *given)) or real(self, *given))
+    return calls
+
+
+async def test_direct_and_group_messages_keep_their_order(url):
+    """Also within one commit, and with another process changing the groups."""
+    here, there = Layer(url), Layer(url)
+    channel = await member(here, "a")
+    await asyncio.gather(
+        there.group_send("b", {"n": "too early"}),
+        there.group_add("b", channel),
+        there.group_send("b", {"n": 0}),
+        there.send(channel, {"n": 1}),
+        there.group_send("a", {"n": 2}),
+        there.group_send("b", {"n": 3}),
+        there.group_discard("b", channel),
+        there.group_send("b", {"n": "too late"}),
+        Layer(url, prefix="other").group_send("a", {"n": "of another site"}),
+    )
+    assert await rest(here, channel, there) == [0, 1, 2, 3]
+
+
+async def test_senders_at_once_overwrite_no_message(url):
+    """They write the same key."""
+    here = Layer(url)
+    channel = await member(here, "g")
+    await asyncio.gather(*(Layer(url).group_send("g", {"n": n}) for n in range(30)))
+    assert sorted(await rest(here, channel)) == [*range(30)]
+
+
+async def test_types_sizes_and_names(db):
+    """Each receiver gets a copy of its own."""
+    layer = Layer(db)
+    first, second = await member(layer, "g"), await member(layer, "g")
+    message = {"b": b"\0 \xff", "s": "é", "n": -(2**63), "l": [None, True, {}], "1 MB as JSON": [0.1] * 250_000}
+    await layer.group_send("g", message | {"t": (1,)})
+    (await layer.receive(first))["l"].clear()
+    assert await layer.receive(second) == message | {"t": [1]}
+    with pytest.raises(MessageTooLarge):
+        await layer.group_send("g", {"b": bytes(3_000_000)})
+    for call in (layer.send(first, "text"), layer.send(first, {"o": object()}), layer.group_add("a b", first)):
+        with pytest.raises(TypeError):
+            await call
+    with pytest.raises(InvalidChannelLayerError, match='remove hosts .*"url"'):
+        Layer(hosts=[("redis", 6379)])
+
+
+async def test_workers_share_a_channel(url):
+    """Each message goes to one of them, also one that came through a group."""
+    sender, got = Layer(url), asyncio.Queue()
+
+    async def work(layer):
+        while True:
+            got.put_nowait((await layer.receive("thumbnails"))["n"])
+
+    workers = [asyncio.create_task(work(Layer(url))) for _ in range(3)]
+    await Layer(url).group_add("g", "thumbnails")
+    for n in range(0, 20, 2):
+        await sender.send("thumbnails", {"n": n})
+        await sender.group_send("g", {"n": n + 1})
+    assert sorted([await asyncio.wait_for(got.get(), WAIT_S) for _ in range(20)]) == [*range(20)]
+    for worker in workers:
+        worker.cancel()
+    await asyncio.wait(workers)
+    await sender.group_discard("g", "thumbnails")
+    await sender.group_send("g", {"n": "too late"})
+    assert (got.qsize(), await rest(sender, "thumbnails")) == (0, [])
+
+
+@pytest.mark.parametrize("shared", [False, True])
+async def test_a_cancelled_receive_loses_nothing(db, shared):
+    """Whenever the cancel comes; the order stays."""
+    layer, got = Layer(db), []
+    channel = "work" if shared else await layer.new_channel()
+    for n in range(40):
+        receiving = asyncio.create_task(layer.receive(channel))
+        sending = asyncio.create_task(layer.send(channel, {"n": n}))
+        await asyncio.sleep(n / 10_000)
+        receiving.cancel()
+        await asyncio.wait([receiving, sending])
+        got += [] if receiving.cancelled() else [receiving.result()["n"]]
+    assert got + await rest(layer, channel) == [*range(40)]
+
+
+async def test_a_slow_socket_is_bounded_and_delays_no_other(db):
+    """The quick one also gets a burst beyond its capacity."""
+    layer = Layer(db, capacity=3)
+    slow, quick = await member(layer, "g"), await member(layer, "g")
+    for n in range(5):
+        await layer.group_send("g", {"n": n})
+        assert await numbers(layer, quick, 1) == [n]
+    await at_once(layer, (layer.group_send("g", {"n": n}) for n in range(50)))
+    assert await numbers(layer, quick, 50) == [*range(50)]
+    with pytest.raises(ChannelFull):
+        await layer.send(slow, {})
+    assert await numbers(layer, slow, 1) + await rest(layer, slow) == [0, 1, 2]
+
+
+async def test_what_is_left_ends(db):
+    """Messages, memberships and abandoned inboxes; and every key has a TTL."""
+    layer, brief = Layer(db, expiry=0.1), Layer(db, group_expiry=0.1)
+    abandoned, former = await member(layer, "g"), await member(brief, "h")
+    await layer.group_add("g", "work")
+    await layer.group_send("g", {"n": 1})
+    assert math.inf not in [db.ttl(key) for key in db.keys()]  # noqa: SIM118 - no dict
+    await asyncio.sleep(0.6)
+    await layer.group_send("h", {"n": 2})
+    assert await rest(brief, former) == []
+    async with asyncio.timeout(WAIT_S):
+        while abandoned in layer._process.inboxes or layer._process.groups or db.count(("channels", "asgi", "queue")):
+            await layer.group_discard("h", abandoned)
+
+
+async def test_flush_empties_all_processes(db):
+    """Their channels go on working."""
+    here, there = Layer(db), Layer(db)
+    channel = await member(here, "g")
+    await here.group_add("g", "work")
+    await here.group_send("g", {"n": 1})
+    await there.flush()
+    await here.group_send("g", {"n": 2})
+    assert (await rest(here, channel), await rest(here, "work")) == ([], [])
+
+
+async def test_many_sockets_cost_one_watch_and_few_commits(db, monkeypatch):
+    """Each has a group of its own, and all leave at once."""
+    layer, polls, commits = Layer(db), spy(monkeypatch, Watch, "poll"), spy(monkeypatch, Transaction, "commit")
+    channels = [await layer.new_channel() for _ in range(1000)]
+    await at_once(layer, (layer.group_add(f"g{n}", channel) for n, channel in enumerate(channels)))
+    await Layer(db).group_send("g123", {"n": 1})
+    assert await numbers(layer, channels[123], 1) == [1]
+    await at_once(layer, (layer.group_discard(f"g{n}", channel) for n, channel in enumerate(channels)))
+    assert (await rest(layer, channels[0]), layer._process.groups) == ([], {})
+    assert len({poll[0] for poll in polls}) == 1
+    assert len(commits) < 20
+
+
+async def test_the_bytes_of_all_processes_are_limited(db, caplog):
+    """Sockets can still join."""
+    layers = [Layer(db, bytes_per_minute=25_000) for _ in range(4)]
+    channel = await member(layers[0], "g")
+    for n, layer in enumerate(layers):
+        await layer.group_send("g", {"n": n, "b": bytes(10_000)})
+    with pytest.raises(ChannelFull):
+        await layers[0].send("work", {"b": bytes(10_000)})
+    assert await rest(layers[0], channel) == [0, 1]
+    assert "room for 25,000 bytes" in caplog.text
+
+
+async def test_messages_leave_room_below_the_quota(tmp_path):
+    """Twice the quota is sent; small messages and other writes go on."""
+    with LocalCluster(tmp_path, size=1, settings="[quota]\nsoft_limit_bytes = 30_000_000") as cluster:
+        cluster.start()
+        cluster.leader()
+        with kvorum.connect(cluster.url) as db:
+            layer = Layer(db)
+            channel = await member(layer, "g")
+            for n in range(60):
+                await layer.group_send("g", {"n": n, "b": os.urandom(1_000_000)})
+            assert await rest(layer, channel) == [0]
+            db.set("session", "ana")
+
+
+@pytest.mark.parametrize("takes_effect", [False, True])
+async def test_an_unknown_outcome_loses_and_repeats_nothing(db, monkeypatch, takes_effect):
+    """The first try of each send and of each take has no answer."""
+    layer, real, tries = Layer(db), Transaction.commit, []
+    channel = await member(layer, "g")
+
+    async def commit(tr):
+        if not tr.has_writes or (tries and tries.pop()):
+            return await real(tr)
+        if takes_effect:
+            await real(tr)
+        else:
+            tries.append(True)
+        msg = "the answer was lost"
+        raise kvorum.OutcomeUnknownError(msg)
+
+    await layer.group_add("g", "work")
+    monkeypatch.setattr(Transaction, "commit", commit)
+    await layer.group_send("g", {"n": 1})
+    assert await numbers(layer, channel, 1) + await numbers(layer, "work", 1) == [1, 1]
+    assert (await rest(layer, channel), await rest(layer, "work")) == ([], [])
+
+
+async def test_history_that_is_gone_is_logged(db, monkeypatch, caplog):
+    """The groups stay, and the watch goes on."""
+    layer, real, again = Layer(db), Watch.poll, []
+
+    async def poll(watch, *given):
+        again.append(watch)
+        if len(again) == 1:
+            msg = "too old"
+            raise kvorum.HistoryGoneError(msg)
+        return await real(watch, *given)
+
+    channel = await member(layer, "g")
+    monkeypatch.setattr(Watch, "poll", poll)
+    while len(again) < 2:
+        await layer.group_add("g", channel)
+    await layer.group_send("g", {"n": 1})
+    assert await rest(layer, channel) == [1]
+    assert "messages may be lost" in caplog.text
+
+
+async def test_a_killed_leader_and_an_outage(tmp_path, caplog):
+    """Every message arrives once and in order, and no call raises."""
+    with LocalCluster(tmp_path) as cluster:
+        cluster.start()
+        first = cluster.leader()
+        with kvorum.connect(cluster.url) as patient, kvorum.connect(f"{cluster.url}?timeout=1") as hasty:
+            here, there = Layer(hasty, expiry=300), Layer(patient, expiry=300)
+            channel = await member(here, "g")
+            await here.group_add("g", "work")
+            receiving = asyncio.gather(numbers(here, channel, 62), numbers(there, "work", 62))
+            for n in range(60):
+                sending = asyncio.create_task(there.group_send("g", {"n": n}))
+                if n == 30:
+                    await asyncio.sleep(0.002)
+                    first.kill()
+                await sending
+            cluster.leader().kill()
+            late = await member(here, "g")
+            await here.group_send("g", {"n": 60})
+            await here.group_send("g", {"n": 61})
+            first.start()
+            assert await receiving == [[*range(62)]] * 2
+            assert ((await rest(here, late))[-2:], await rest(here, channel)) == ([60, 61], [])
+            assert "messages wait for the database" in caplog.text
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_new_loops_and_forks(url):
+    """As in a view, and in a child of a Celery worker, whose channels are its own."""
+    layer = Layer(url)
+    channel = async_to_sync(member)(layer, "g")
+
+    def child():
+        own = async_to_sync(member)(layer, "g")
+        async_to_sync(layer.group_send)("g", {"n": own})
+        assert async_to_sync(numbers)(layer, own, 1) == [own]
+
+    (process := multiprocessing.get_context("fork").Process(target=child)).start()
+    process.join(WAIT_S)
+    (name,) = async_to_sync(rest)(layer, channel)
+    assert process.exitcode == 0
+    assert re.sub("!.*", "", name) != re.sub("!.*", "", channel)
+
+
+class Chat(AsyncWebsocketConsumer):
+    groups = ("chat",)
+
+    async def receive(self, text_data):
+        await self.channel_layer.group_send("chat", {"type": "said", "text": text_data})
+
+    async def said(self, event):
+        await self.send(event["text"])
+
+
+async def test_a_site_s_tests_are_isolated_and_may_freeze_the_clock():
+    """The layer exists before its database is exchanged."""
+    with override_settings(CHANNEL_LAYERS=SETTINGS):
+        layer = get_channel_layer()
+        for text in ("first", "second"):
+            with in_memory(), freezegun.freeze_time("2012-01-14", ignore=["_pytest"]):
+                assert await rest(layer, "work") == []
+                await layer.send("work", {"n": "left over"})
+                sockets = [WebsocketCommunicator(Chat.as_asgi(), "/") for _ in range(2)]
+                assert [(await each.connect(WAIT_S))[0] for each in sockets] == [True, True]
+                await sockets[0].send_to(text)
+                assert [await each.receive_from(WAIT_S) for each in sockets] == [text, text]
+                for each in sockets:
+                    await each.disconnect(timeout=WAIT_S)

@@ -1,0 +1,122 @@
+"""The managers for Socket.IO under real servers, and the examples of docs/python/websockets.md."""
+
+import asyncio
+import contextlib
+import multiprocessing
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+import socketio
+import uvicorn
+from asgiref.sync import async_to_sync
+from channels.layers import get_channel_layer
+from django.test import override_settings
+
+import kvorum
+from kvorum.testing import find_free_ports
+from kvorum_client.backends.connection import in_memory
+from kvorum_client.backends.socketio import AsyncKvorumManager, KvorumManager
+from tests.support.markdown import code
+
+PAGE = (Path(__file__).parents[3] / "docs/python/websockets.md").read_text()
+SETTINGS, SENDING, FLASK, EMITTING = code(PAGE, "py")
+PAGE_URL = "kvorum://localhost/guide"
+WAIT_S = 60
+
+
+@contextlib.asynccontextmanager
+async def browser(port):
+    """A client, and a function that gives its next news."""
+    client, news = socketio.AsyncClient(reconnection=False, handle_sigint=False), asyncio.Queue()
+    client.on("news", lambda data: news.put_nowait(data) or "seen")
+    async with asyncio.timeout(WAIT_S):
+        while not client.connected:
+            with contextlib.suppress(socketio.exceptions.ConnectionError):
+                await asyncio.sleep(0.05)
+                await client.connect(f"http://127.0.0.1:{port}", transports=["websocket"], wait_timeout=WAIT_S)
+        try:
+            yield client, news.get
+        finally:
+            await client.disconnect()
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+async def test_an_async_server_gets_what_another_emits(url):
+    """Bytes, rooms and callbacks; a manager of another channel reaches nobody."""
+    here, there = (socketio.AsyncServer(AsyncKvorumManager(url), async_mode="asgi") for _ in range(2))
+    (port,), answers = find_free_ports(1), asyncio.Queue()
+    server = uvicorn.Server(uvicorn.Config(socketio.ASGIApp(here), port=port, log_config=None, lifespan="off"))
+    serving = asyncio.create_task(server.serve())
+    there.manager.initialize()
+    await there.manager.connect("of another browser", "/elsewhere")
+    async with browser(port) as (client, news):
+        await AsyncKvorumManager(url, "other", write_only=True).emit("news", "of another site")
+        await there.enter_room(client.get_sid(), "room")
+        await there.emit("news", {"b": b"\xff"}, to="room")
+        await there.emit("news", 2, to=client.get_sid(), callback=answers.put_nowait)
+        assert [await news(), await news(), await answers.get()] == [{"b": b"\xff"}, 2, "seen"]
+        with pytest.raises(kvorum.TooLargeError):
+            await there.emit("news", "x" * 3_000_000, to="nobody")
+    server.should_exit = True
+    await serving
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+@pytest.mark.parametrize("mode", ["threading", "gevent"])
+async def test_the_flask_examples(cluster, mode):
+    """The server is another process."""
+    url, (port,) = f"{cluster.url}/{mode}", find_free_ports(1)
+    patch = "from gevent import monkey; monkey.patch_all()\n" * (mode == "gevent")
+    run = f"socketio.run(app, '127.0.0.1', {port}{', allow_unsafe_werkzeug=True' * (mode == 'threading')})"
+    program = patch + FLASK.replace(PAGE_URL, url).replace("threading", mode) + "\n"
+    program += "socketio.on('say')(lambda text: socketio.emit('news', text))\n" + run
+    with subprocess.Popen([sys.executable, "-c", program]) as server:
+        try:
+            async with browser(port) as (client, news):
+                exec(EMITTING.replace(PAGE_URL, url), {})
+                assert await news() == {"text": "hello"}
+                await client.call("say", "from the server", timeout=WAIT_S)
+                exec(EMITTING.replace(PAGE_URL, url), {})
+                assert [await news(), await news()] == ["from the server", {"text": "hello"}]
+        finally:
+            server.kill()
+
+
+def test_the_channels_examples():
+    """With the page's own settings."""
+    exec(SETTINGS.replace(PAGE_URL, "memory:"), settings := {})
+    with in_memory(), override_settings(CHANNEL_LAYERS=settings["CHANNEL_LAYERS"]):
+        layer = get_channel_layer()
+        async_to_sync(layer.group_add)("news", channel := async_to_sync(layer.new_channel)())
+        exec(SENDING, {})
+        assert async_to_sync(layer.receive)(channel)["text"] == "hello"
+
+
+async def test_a_manager_follows_the_database_of_each_test():
+    """Its one listener stays."""
+    server, answers = socketio.AsyncServer(AsyncKvorumManager("memory:"), async_mode="asgi"), asyncio.Queue()
+    server.manager.initialize()
+    server.manager._handle_close_room = lambda message: answers.put(message["room"])
+    for room in ("first", "second"):
+        with in_memory():
+            await server.manager.connect(room, "/")
+            KvorumManager("memory:", write_only=True).close_room(room)
+            assert await asyncio.wait_for(answers.get(), WAIT_S) == room
+
+
+@pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
+def test_forked_servers_do_not_take_each_other_for_themselves():
+    """As with gunicorn's --preload."""
+    manager, forks = KvorumManager("memory:"), multiprocessing.get_context("fork")
+    parent = manager.host_id
+    (child := forks.Process(target=lambda: sys.exit(manager.host_id == parent))).start()
+    child.join(WAIT_S)
+    assert child.exitcode == 0
+
+
+def test_gevent_without_its_patches_is_refused():
+    """The listener would block all greenlets."""
+    with pytest.raises(RuntimeError, match="patch_all"):
+        socketio.Server(KvorumManager("memory:"), async_mode="gevent").manager.initialize()

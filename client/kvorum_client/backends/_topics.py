@@ -1,0 +1,246 @@
+"""
+Messages between processes. A message overwrites a key of its topic, and a watch reports every write, in order.
+
+A process has one writer, which commits what waits in batches, and one watch for all its topics. Both run on the
+database's event loop, so callers may come from any thread or loop. docs/formats/backends.md lists the keys.
+"""
+
+import asyncio
+import contextlib
+import contextvars
+import logging
+import os
+import secrets
+import weakref
+from collections import deque
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Final, Self, TypeAlias, TypeVar
+
+from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, WatchRange
+from kvorum_client._toolkit import PAUSE_S_MAX, Inspector, Outage, outlasted
+from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
+from kvorum_client.toolkit import WATCH_WAIT_S
+from kvorum_idl._clock import monotonic
+
+T = TypeVar("T")
+Topic: TypeAlias = tuple[str, ...]
+"""A kind and a name. A kind alone stands for all its names."""
+Heard: TypeAlias = list[tuple[Topic, bytes]]
+
+MESSAGE_BYTES_MAX: Final = 3_000_000
+BYTES_PER_MINUTE: Final = 50_000_000
+KEY_BYTES: Final = 100
+BATCH_WRITES, BATCH_BYTES = 250, 1_000_000
+BATCHES_MAX: Final = 64
+"""So many wait in an outage."""
+
+log: Final = logging.getLogger("kvorum")
+
+
+class Batch:
+    """The writes of one commit. Each is a function of the batch, which returns False if it has dropped its message."""
+
+    tr: Transaction
+    has_members: bool
+    """Whether a channel that processes share may be in a group."""
+
+    def __init__(self, db: AsyncDatabase) -> None:
+        self.space, self.made_at, self.size = db.space, monotonic(), 0
+        self.writes: list[tuple[Callable[[Batch], Awaitable[bool]], int]] = []
+        self.outcome: list[bool] | Exception | None = None
+        self.is_open, self.tried, self.heard = True, asyncio.Event(), asyncio.Event()
+        self.topics: list[Topic] = []
+        self.lengths: dict[str, int] = {}
+        self.spent = 0
+
+    async def cast(self, topic: Topic, value: bytes) -> bool:
+        """Tell the processes that listen to a topic."""
+        self.tr.set(self.space.pack(("topic", *topic, len(self.topics))), value, ttl_s=60)
+        self.topics.append(topic)
+        self.spent += len(value) + KEY_BYTES
+        return True
+
+    async def result(self, number: int) -> bool | None:
+        """That of one write, once the sender's own inboxes have the batch."""
+        if isinstance(self.outcome, Exception):
+            raise self.outcome
+        if self.outcome and self.topics and self.topics[-1][0] == "echo":
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self.heard.wait(), 1)
+        return self.outcome[number] if self.outcome else None
+
+
+class Topics:
+    """One process's end. A subclass says what the process listens to, and delivers it."""
+
+    def __init__(self, db: AsyncDatabase, expiry: float, bytes_per_minute: int) -> None:
+        self.db, self.expiry, self._limit, self.id = db, expiry, bytes_per_minute, secrets.token_hex(8)
+        self._budget, self._budget_until = bytes_per_minute, 0.0
+        self.watched: set[Topic] = set()
+        self._outbox: deque[Batch] = deque()
+        self._unheard = weakref.WeakValueDictionary[bytes, Batch]()
+        self._tasks: set[asyncio.Task[Any]] = set()
+        self._starting, self._is_stalled, self._quiet_until = asyncio.Lock(), False, 0.0
+
+    @classmethod
+    def of(cls, db: AsyncDatabase, name: str, *arguments: Any) -> Self:
+        """The one of this name. It lives with its database, which tests exchange; a forked child gets its own."""
+        key = f"topics {name} {os.getpid()}"
+        found: Self = vars(db).get(key) or vars(db).setdefault(key, cls(db, *arguments))
+        return found
+
+    def wanted(self, _coming: Heard) -> set[Topic]:
+        """The topics to listen to, also while these messages are delivered."""
+        return {("all",), ("echo", self.id)}
+
+    def deliver(self, heard: Heard) -> None:
+        """Take in one reply of the watch, which may be empty."""
+        raise NotImplementedError
+
+    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        """Start work that outlasts its caller."""
+        self._tasks.add(task := asyncio.create_task(work, context=contextvars.Context()))
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def once(
+        self, body: Callable[[Transaction], Awaitable[T]], lane: str = "", goes_on: Callable[[], bool] = lambda: True
+    ) -> T:
+        """Commit a transaction once, through outages. A mark tells which try with an unknown outcome took effect."""
+        key, outcomes = self.db.space.pack(("done", lane or secrets.token_hex(8))), dict[bytes | None, T]()
+        outage = Outage(self.db.client, "messages wait for the database: %s")
+        while True:
+            try:
+                async with self.db.client.transaction() as tr:
+                    if outcomes and (mark := await tr.get(key)) in outcomes:
+                        return outcomes[mark]
+                    outcome = await body(tr)
+                    if tr.has_writes:
+                        outcomes[mark := secrets.token_bytes(8)] = outcome
+                        tr.set(key, mark, ttl_s=self.expiry + 300)
+            except ConflictError:
+                continue
+            except KvorumError as problem:
+                if not (outlasted(problem) and goes_on()):
+                    raise
+                await asyncio.sleep(outage.pause_s(problem))
+            else:
+                return outcome
+
+    async def post(self, write: Callable[[Batch], Awaitable[bool]], size: int = 0) -> bool | None:
+        """Write, and return whether that was done; None if it waits for the end of an outage. A message has a size."""
+        if self._is_stalled and len(self._outbox) > BATCHES_MAX:
+            return self.drop("too many wait for the database")
+        if not self._outbox:
+            self.spawn(self._write())
+        if not self._outbox or not self._outbox[-1].is_open:
+            self._outbox.append(Batch(self.db))
+        batch = self._outbox[-1]
+        batch.writes.append((write, size))
+        batch.size, number = batch.size + size, len(batch.writes)
+        batch.is_open = number < BATCH_WRITES and batch.size < BATCH_BYTES
+        if not self._is_stalled:
+            await batch.tried.wait()
+        return await batch.result(number - 1)
+
+    def drop(self, reason: str) -> bool:
+        """Warn, at most once a minute."""
+        if monotonic() >= self._quiet_until:
+            self._quiet_until = monotonic() + 60
+            log.warning("messages are dropped: %s", reason)
+        return False
+
+    async def _write(self) -> None:
+        while self._outbox:
+            batch = self._outbox[0]
+            try:
+                if self._is_late() and self._is_stalled:
+                    self.drop(f"the database has not taken them within {self.expiry:g} s")
+                else:
+                    batch.outcome, self._is_stalled = await self.once(self._fill, self.id, self._stall), False
+            except Exception as problem:  # noqa: BLE001 - raised to the senders that still wait
+                self.drop(str(problem))
+                batch.outcome = None if self._is_stalled else problem
+            self._outbox.popleft().tried.set()
+        self._is_stalled = False
+
+    def _is_late(self) -> bool:
+        return monotonic() > self._outbox[0].made_at + self.expiry
+
+    def _stall(self) -> bool:
+        """Let the senders go on, and say whether the first batch is worth another try."""
+        self._is_stalled = True
+        for batch in self._outbox:
+            batch.is_open = False
+            batch.tried.set()
+        return not self._is_late()
+
+    async def _fill(self, tr: Transaction) -> list[bool]:
+        batch, counter = self._outbox[0], self.db.space.pack("spent")
+        spent, members = await tr.snapshot.get_many([counter, self.db.space.pack("members")])
+        if batch.size and monotonic() >= self._budget_until:  # history keeps messages for some minutes
+            stored, capacity, _ = await Inspector(self.db.client).usage()
+            self._budget = min(self._limit, max(capacity - stored, 0) // 20) if capacity else self._limit
+            self._budget_until = monotonic() + 10
+        batch.tr, batch.is_open, batch.has_members = tr, False, members is not None
+        batch.topics, batch.lengths, batch.spent = [], {}, 0
+        room, done = self._budget - int.from_bytes(spent or b"", "little"), []
+        reason = f"a minute has room for {self._budget:,} bytes; see bytes_per_minute, and the store's quota"
+        for write, size in batch.writes:
+            fits = not size or batch.spent + size <= room
+            done.append(await write(batch) if fits else self.drop(reason))
+        if any(map(self._hears, batch.topics)):
+            self._unheard[echo := secrets.token_bytes(8)] = batch
+            await batch.cast(("echo", self.id), echo)
+        if batch.spent:
+            tr.increment(counter, batch.spent, ttl_s=60)
+        return done
+
+    def _hears(self, topic: Topic) -> bool:
+        return topic in self.watched or topic[:1] in self.watched
+
+    async def listen(self) -> None:
+        """Begin to listen, if that has not happened. What is sent afterwards arrives."""
+        async with self._starting:
+            if not self.watched:
+                version = await self.once(Transaction.get_read_version)
+                self.watched = self.wanted([])
+                self.spawn(self._read(version))
+
+    async def _read(self, start: int) -> None:
+        version: int | None = start
+        with contextlib.suppress(ClientClosedError):
+            watch = self.db.client.watch(from_version=start)
+            while True:
+                try:
+                    version = version if version is not None else await self.once(Transaction.get_read_version)
+                    ranges = [WatchRange(*self.db.space.range(("topic", *topic))) for topic in self.watched]
+                    events, reached = await watch.poll(ranges, version, WATCH_WAIT_S)
+                    version = reached if self._take(events) else version
+                except (HistoryGoneError, FutureVersionError) as problem:
+                    log.warning("messages may be lost; listening goes on from now: %s", problem)
+                    version = None
+                except ClientClosedError:
+                    raise
+                except KvorumError as problem:
+                    Outage(self.db.client, "no messages arrive: %s").pause_s(problem)  # only for its warning
+                    await asyncio.sleep(PAUSE_S_MAX)
+
+    def _in_order(self, events: list[Any]) -> Heard:
+        """A watch sorts the keys of one commit by topic."""
+        unpack: Callable[[bytes], Any] = self.db.space.unpack
+        written = [(each.version, unpack(each.key), each.value) for each in events if each.type == "set"]
+        return [(key[1:-1], value) for _, key, value in sorted(written, key=lambda each: (each[0], each[1][-1]))]
+
+    def _take(self, events: list[Any]) -> bool:
+        """Deliver a reply; False if it adds a topic, and so has to be read again with that topic."""
+        heard = self._in_order(events)
+        if not all(map(self._hears, wanted := self.wanted(heard))):
+            self.watched = wanted
+            return False
+        self.deliver(heard)
+        self.watched = self.wanted([])
+        for topic, value in heard:
+            if topic[0] == "echo" and (batch := self._unheard.get(value)):
+                batch.heard.set()
+        return True

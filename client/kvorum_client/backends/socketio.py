@@ -1,0 +1,105 @@
+"""Client managers for python-socketio and Flask-SocketIO. Every server gets every message of its channel."""
+
+from __future__ import annotations
+
+import os
+import sys
+from typing import TYPE_CHECKING, Any
+
+from kvorum_client.backends._inbox import Inbox
+from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Heard, Topics
+from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.backends.extras import extra
+from kvorum_client.database import AsyncDatabase, TooLargeError
+from kvorum_client.toolkit import Bridge, on_loop
+
+with extra("socketio"):
+    from socketio import PubSubManager
+    from socketio.async_pubsub_manager import AsyncPubSubManager
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Coroutine, Iterator
+
+
+class _Server(Topics):
+    def __init__(self, db: AsyncDatabase, channel: str, inbox: Inbox, bytes_per_minute: int) -> None:
+        super().__init__(db / "socketio" / channel, 60, bytes_per_minute)
+        self._inbox = inbox
+
+    def deliver(self, heard: Heard) -> None:
+        if (messages := [value for topic, value in heard if topic == ("all",)]) and Inbox.fill({self._inbox: messages}):
+            self.drop("the Socket.IO server is too far behind")
+
+
+class _Manager:
+    name = "kvorum"
+    json: Any
+
+    def __init__(
+        self, url: Source = None, channel: str = "socketio", *, bytes_per_minute: int = BYTES_PER_MINUTE, **options: Any
+    ) -> None:
+        super().__init__(channel=channel, **options)  # type: ignore[call-arg]
+        self._connection, self._inbox = Connection(url), Inbox(10_000, 60)
+        self._arguments = channel, self._inbox, bytes_per_minute
+
+    @property
+    def host_id(self) -> str:
+        """A server skips the messages with its own id, so a forked one needs another."""
+        return f"{self._host}-{os.getpid()}"
+
+    @host_id.setter
+    def host_id(self, value: str) -> None:
+        self._host = value
+
+    @property
+    def _topics(self) -> _Server:
+        return _Server.of(self._connection.db, self._host, *self._arguments)
+
+    def _post(self, data: Any) -> Coroutine[Any, Any, object]:
+        if len(body := self.json.dumps(data).encode()) > MESSAGE_BYTES_MAX:
+            msg = f"the message has {len(body):,} bytes; the limit is {MESSAGE_BYTES_MAX:,}"
+            raise TooLargeError(msg)
+        return self._topics.post(lambda batch: batch.cast(("all",), body), len(body))
+
+
+class KvorumManager(_Manager, PubSubManager):
+    """For ``socketio.Server`` and Flask-SocketIO, with threads or gevent. Further options are those of its base."""
+
+    def initialize(self) -> None:
+        """Refuse a server that waiting for a message would block."""
+        monkey, mode = sys.modules.get("gevent.monkey"), self.server.async_mode
+        if mode != "threading" and not ("gevent" in mode and monkey and monkey.is_module_patched("threading")):
+            msg = 'KvorumManager needs async_mode="threading", or gevent after its monkey.patch_all()'
+            raise RuntimeError(msg)
+        super().initialize()
+
+    def pre_connect(self, *arguments: Any) -> Any:
+        """Admit a client, once the server listens."""
+        if not self.write_only and not self._topics.watched:
+            self._connection.run(on_loop(self._topics.listen()))
+        return super().pre_connect(*arguments)
+
+    def _publish(self, data: Any) -> None:
+        self._connection.run(on_loop(self._post(data)))
+
+    def _listen(self) -> Iterator[str]:
+        bridge = Bridge(self._connection.blocking)  # only for its loop, which all databases share
+        while True:
+            yield bridge.call(self._inbox.get()).decode()
+
+
+class AsyncKvorumManager(_Manager, AsyncPubSubManager):
+    """The same for ``socketio.AsyncServer``."""
+
+    async def pre_connect(self, *arguments: Any) -> Any:
+        """Admit a client, once the server listens."""
+        if not self.write_only and not self._topics.watched:
+            await self._connection.arun(self._topics.listen())
+        return await super().pre_connect(*arguments)
+
+    async def _publish(self, data: Any) -> None:
+        await self._connection.arun(self._post(data))
+
+    async def _listen(self) -> AsyncIterator[str]:
+        while True:
+            yield (await self._inbox.get()).decode()
