@@ -1,0 +1,42 @@
+"""The verdict on the site's run notices each kind of loss, and a run that tried too little."""
+
+from dataclasses import replace
+
+import pytest
+
+from website.verdict import Record, faults
+
+NEWS = ["ordered a-0", "ordered a-1", "shipped a-1", "shipped a-0"]
+GOOD = Record(
+    budget_bytes=1,
+    crawled_bytes=10,
+    was_cached=True,
+    was_evicted=True,
+    jobs_at_kill=1,
+    logins={"ana": ["ana", "ana"]},
+    orders={"a-0": "a-0", "a-1": "a-1"},
+    shipped=["a-1", "a-0"],
+    news=[NEWS, NEWS],
+)
+FLAWS = {
+    "failed requests": {"errors": ["/article/1: 500"]},
+    "lost logins": {"logins": {"ana": ["ana", "AnonymousUser"]}},
+    "lost results": {"orders": {"a-0": "a-0", "a-1": "None"}},
+    "lost jobs": {"shipped": ["a-0"]},
+    "repeated jobs": {"shipped": ["a-0", "a-1", "a-0"]},
+    "lost messages of page 1": {"news": [NEWS, NEWS[:-1]]},
+    "repeated messages of page 0": {"news": [NEWS + NEWS[-1:], NEWS]},
+    "out of order": {"news": [NEWS, NEWS[::-1]]},
+    "did not fill": {"crawled_bytes": 9},
+    "no cached article": {"was_cached": False},
+    "evicted nothing": {"was_evicted": False},
+    "not killed": {"jobs_at_kill": 2},
+    "nobody": {"logins": {}},
+}
+
+
+@pytest.mark.parametrize("words", FLAWS)
+def test_each_flaw_fails_the_run(words):
+    """The same record without the flaw passes."""
+    assert faults(GOOD) == []
+    assert words in faults(replace(GOOD, **FLAWS[words]))[0]

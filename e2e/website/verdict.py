@@ -1,0 +1,71 @@
+"""What a run must show. Every fact comes from the browser, the crawler or the worker's file, and none from kvorum."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from typing import Final
+
+FILLS: Final = 10
+
+
+@dataclass
+class Record:
+    """What was seen."""
+
+    budget_bytes: int
+    crawled_bytes: int = 0
+    errors: list[str] = field(default_factory=list)
+    """Requests that failed."""
+    was_cached: bool = False
+    """Whether the second replica served the first article as the first replica had rendered it."""
+    was_evicted: bool = False
+    """Whether that article was rendered again at the end."""
+    jobs_at_kill: int | None = None
+    logins: dict[str, list[str]] = field(default_factory=dict)
+    """For each name, whom each replica took its cookie for at the end."""
+    orders: dict[str, str] = field(default_factory=dict)
+    """Each order that a page placed, with the result of its task."""
+    shipped: list[str] = field(default_factory=list)
+    news: list[list[str]] = field(default_factory=list)
+    """The messages that each page shows."""
+
+
+def faults(record: Record) -> list[str]:
+    """Empty if the run passes."""
+    found = {
+        "failed requests": record.errors,
+        "lost logins": [name for name, seen in record.logins.items() if seen != [name, name]],
+        "lost results": [number for number, result in record.orders.items() if result != number],
+        **_differences("jobs", [*record.orders], record.shipped),
+    }
+    sent = [f"{verb} {number}" for number in record.orders for verb in ("ordered", "shipped")]
+    for page, news in enumerate(record.news):
+        found |= _differences(f"messages of page {page}", sent, news)
+        found[f"messages of page {page} out of order"] = [*_overtaken(news)]
+    return [f"{len(each)} {what}: {each[:3]}" for what, each in found.items() if each] + _not_tried(record)
+
+
+def _differences(what: str, wanted: list[str], seen: list[str]) -> dict[str, list[str]]:
+    missing, extra = Counter(wanted) - Counter(seen), Counter(seen) - Counter(wanted)
+    return {f"lost {what}": [*missing], f"repeated {what}": [*extra]}
+
+
+def _overtaken(news: list[str]) -> Iterator[str]:
+    """A page places an order only when its last one is answered."""
+    latest: dict[str, int] = {}
+    for text in news:
+        sender, _, count = text.rpartition("-")
+        if text.startswith("ordered") and int(count) < latest.get(sender, 0):
+            yield text
+        latest[sender] = int(count)
+
+
+def _not_tried(record: Record) -> list[str]:
+    needs = {
+        f"the crawler did not fill the cache {FILLS} times": record.crawled_bytes >= FILLS * record.budget_bytes,
+        "the replicas shared no cached article": record.was_cached,
+        "the cache evicted nothing": record.was_evicted,
+        "the leader was not killed between two jobs": 0 < (record.jobs_at_kill or 0) < len(record.shipped),
+        "nobody logged in or listened": record.logins and record.news,
+    }
+    return [lack for lack, holds in needs.items() if not holds]
