@@ -7,14 +7,19 @@ import re
 import sys
 import tempfile
 import types
+from collections.abc import Iterator
+from importlib.metadata import version
 from pathlib import Path
+from typing import Any
 
 import pytest
 import redis
+from celery.contrib.testing.manager import Manager
 
 from kvorum.testing import LocalCluster, Process, find_free_ports, wait_for
 
-LEFT_OUT = dict(re.findall(r"(?m)^(test_\S+) +(.+)", Path(__file__).with_name("left_out.txt").read_text("utf-8")))
+LINES = re.findall(r"(?m)^(test_\S+) +(?:([\d.]+): )?(.+)", Path(__file__).with_name("left_out.txt").read_text("utf-8"))
+LEFT_OUT = {name: reason for name, release, reason in LINES if version("celery").startswith(release)}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -22,15 +27,15 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--on-redis", action="store_true", help="take Redis as broker and result back end")
 
 
-def pytest_configure(config: pytest.Config) -> None:
-    """Give each process a subspace and a Redis of its own, before their tests are imported."""
-    config.addinivalue_line("markers", "flaky: their mark for tests that may be repeated; none is, here")
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Give each process a subspace and a Redis of its own, before their conftest.py falls back to default ports."""
     sys.modules["pytest_subtests"] = types.ModuleType("pytest_subtests")  # Celery 5.3 imports what pytest has itself
     if not (shard := os.environ.get("PYTEST_XDIST_WORKER")):
-        _start_servers(config)
+        _start_servers(early_config)
     node, *ports = os.environ["SUITE_SERVERS"].split()
     port = ports[int((shard or "gw0").removeprefix("gw")) % len(ports)]
-    url = f"redis://127.0.0.1:{port}/0" if config.getoption("on_redis") else f"{node}/{port}"
+    url = f"redis://127.0.0.1:{port}/0" if early_config.known_args_namespace.on_redis else f"{node}/{port}"
     os.environ.update(TEST_BROKER=url, TEST_BACKEND=url, CELERY_BROKER_URL=url, C_FORCE_ROOT="1")
     os.environ.update(REDIS_HOST="127.0.0.1", REDIS_PORT=port, WORKER_LOGLEVEL="INFO")
     redis.StrictRedis = functools.partial(redis.Redis, port=port)  # the tests of Celery 5.3 know only the default port
@@ -43,7 +48,7 @@ def _start_servers(config: pytest.Config) -> None:
     directory = Path(servers.enter_context(tempfile.TemporaryDirectory()))
     node = servers.enter_context(LocalCluster(directory, size=1))
     node.start()
-    ports = [_start_redis(directory, servers) for _ in range(config.getoption("numprocesses") or 1)]
+    ports = [_start_redis(directory, servers) for _ in range(config.known_args_namespace.numprocesses or 1)]
     node.leader()
     os.environ["SUITE_SERVERS"] = " ".join([node.url, *ports])
 
@@ -60,15 +65,21 @@ def _start_redis(directory: Path, servers: contextlib.ExitStack) -> str:
 
 
 @pytest.fixture(autouse=True)
-def _worker(celery_session_worker: object) -> None:
-    """Some tests count on an earlier test to have started it."""
+def _worker(celery_session_worker: Any, request: pytest.FixtureRequest) -> Iterator[None]:
+    """Some tests count on an earlier test to have started the worker. In Celery 5.3, one leaves the worker busy."""
+    yield
+    if request.node.name == "test_revoked_by_headers_complex_canvas":
+        Manager(celery_session_worker.app).wait_until_idle()
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Skip what left_out.txt names: a class, a test or one of its cases."""
+    """Skip what left_out.txt names: a test, or one of its cases."""
+    theirs = sys.modules["t.integration.conftest"]
+    if {theirs.TEST_BROKER, theirs.TEST_BACKEND} != {os.environ["CELERY_BROKER_URL"]}:
+        pytest.exit("Celery's tests have not taken our URL, and would connect to a default port")
     for item in items:
         item.add_marker(pytest.mark.timeout(300), append=False)  # one test allows itself less than its tasks sleep
         name = item.nodeid.partition("::")[2]
-        for each in {name, name.partition("[")[0], name.partition("::")[0]} & LEFT_OUT.keys():
+        for each in {name, name.partition("[")[0]} & LEFT_OUT.keys():
             if not config.getoption("on_redis") or "foreign address" in LEFT_OUT[each]:
                 item.add_marker(pytest.mark.skip(LEFT_OUT[each]))
