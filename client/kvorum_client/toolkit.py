@@ -87,7 +87,7 @@ def current_task() -> asyncio.Task[Any] | None:
 
 def check_url(url: str | None) -> None:
     """Raise the ValueError that `connect` would raise for a malformed URL, and open nothing."""
-    parse(url)
+    (_toolkit.isolation.redirected if _toolkit.isolation.is_on else parse)(url)
 
 
 def values_of(url: str | None) -> str:

@@ -70,7 +70,7 @@ def _in_memory_like(url: str | None) -> str:
 def in_memory() -> Iterator[None]:
     """Give each URL an empty database in memory with its ``values=``, also for back ends that exist already."""
     if isolation.is_on:  # databases and mirrors that modules hold stay open
-        with connect(isolation.whole()) as whole:
+        with connect(isolation.whole) as whole:
             whole.clear()
             Bridge(whole).call(isolation.refresh_mirrors())
     with contextlib.nullcontext() if isolation.is_on else _exchanged():

@@ -33,7 +33,12 @@ _worker: Final = EagerWorker()
 def isolate(eager: bool = False) -> None:  # noqa: FBT001, FBT002 - Django passes it by position
     """Isolate a test run before the program is imported, and wrap the calls for an eager one."""
     isolation.begin()
-    while eager and wrappings:
+    if eager:
+        _wrap()
+
+
+def _wrap() -> None:
+    while wrappings:
         owner, name, wrap = wrappings.pop()
         setattr(owner, name, functools.wraps(method := getattr(owner, name))(wrap(method)))
 
@@ -41,7 +46,7 @@ def isolate(eager: bool = False) -> None:  # noqa: FBT001, FBT002 - Django passe
 def begin() -> None:
     """Run jobs from now on. Earlier ones are dropped: they are older than the tests' SQL database."""
     global is_on  # noqa: PLW0603 - a fact about the process
-    isolate(eager=True)  # Django's part may have been imported since
+    _wrap()  # Django's part may have been imported since
     is_on = True
     while _early:
         if not isinstance((app := _early.pop()).connection.source, AsyncDatabase):

@@ -43,7 +43,8 @@ app.schedule("nightly", note, every=86400, args=["nightly"])
 note.enqueue("at import")
 """
 ISOLATED = """
-import kvorum, pytest
+import kvorum, multiprocessing, pytest
+from kvorum_client.toolkit import check_url
 from kvorum_client.backends.connection import shared_database, unisolated
 from program import *
 
@@ -61,9 +62,23 @@ def test_a_fixture_empties_it_and_the_mirror_goes_on(kvorum_tasks, turn):
 
 def test_a_cluster_needs_no_certificate_and_memory_stays_apart(kvorum_db):
     with kvorum.connect("kvorums://127.0.0.1:1/app?ca_file=/absent&values=bytes") as secure:
-        assert type(secure.db.client).__name__ == "EmbeddedClient"
+        assert type(secure.db.client).__name__ == "_SharedClient"
         secure.set("k", b"v")
     assert kvorum_db.count() == 0
+
+def answer(how):
+    db.set(how, db.get("question") + 1)
+
+@pytest.mark.parametrize("how", ["fork", "spawn"])
+def test_a_live_server_shares_the_data(how):
+    db.set("question", 1)
+    (server := multiprocessing.get_context(how).Process(target=answer, args=[how])).start()
+    server.join()
+    assert db.get(how) == 2
+
+def test_no_url_is_needed(monkeypatch):
+    monkeypatch.delenv("KVORUM_URL")
+    check_url(None)
 
 def test_asking_for_the_real_one():
     with unisolated(URL), kvorum.connect() as real:
@@ -142,7 +157,7 @@ def run(folder, mode, tests, *options):
 
 def test_an_isolated_run_leaves_the_real_database_alone(tmp_path):
     """From the import of ``conftest.py`` on."""
-    assert "\n5 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
+    assert "\n8 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
 
 
 def test_an_eager_run_runs_each_job_at_its_enqueue(tmp_path):

@@ -106,6 +106,12 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
     return _open(directory, lambda service: service.open_embedded(directory))
 
 
+def open_shared_memory() -> str:
+    """Start a node in memory that ends with this process; returns a URL by which other processes reach it too."""
+    node: Any = _open(None, lambda service: service.open_embedded(None, service.Claim.take))
+    return str(node.directory.as_uri())
+
+
 def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> EmbeddedNode:
     if sys.platform == "win32":
         msg = "file: and memory: need Linux or macOS: connect to a server with kvorum://"

@@ -3,37 +3,45 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import os
 from dataclasses import replace
+from importlib import import_module
 from typing import Any, Final
 
 from kvorum_client.database._aio import mirror_feed, owned
-from kvorum_client.database._aio.embedded import open_embedded
+from kvorum_client.database._aio.embedded import open_shared_memory
 from kvorum_client.database._aio.url import VARIABLE, Address, parse
 
 is_on = False
+whole = ""
+"""The URL of the database in memory, with the keys of all other URLs."""
 real: Final[list[Address]] = []
 """The places that a test has asked for."""
+_owner = 0
 
 
-def begin() -> None:
-    """Isolate this process until it ends."""
-    global is_on  # noqa: PLW0603 - a fact about the process
+class _Heirloom:
+    """`multiprocessing` pickles it for each process that it spawns, such as the live server of Channels."""
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _join, (whole, real)
+
+
+def _join(url: str, places: list[Address]) -> _Heirloom:
+    global is_on, whole
     if not is_on and any(not each._caller.closed for each in owned._clients):  # noqa: SLF001 - of this package
         msg = "a database was opened before the tests were isolated: open it later, as in models.py or ready()"
         raise RuntimeError(msg)
-    is_on = True
+    is_on, whole, real[:] = True, url, places
+    return _Heirloom()
 
 
-@functools.cache
-def _node() -> Any:
-    return open_embedded(None)
-
-
-def whole() -> str:
-    """The URL of the database in memory, with the keys of all other URLs."""
-    return f"{_node().directory.as_uri()}?exclusive=true"
+def begin() -> None:
+    """Give this process a database of its own until it ends. The processes of `multiprocessing` share it."""
+    global _owner
+    if _owner != os.getpid():
+        inherited = import_module("multiprocessing").current_process()._config  # noqa: SLF001 - its only such place
+        inherited["kvorum"], _owner = _join(open_shared_memory(), real), os.getpid()
 
 
 def _place(address: Address) -> str:
@@ -43,15 +51,15 @@ def _place(address: Address) -> str:
 def redirected(url: str | None) -> Address:
     """Where a URL leads. Tests need no KVORUM_URL."""
     address = parse(url or os.environ.get(VARIABLE) or "kvorum://unnamed")
-    if _place(address) in {"", *map(_place, real), (memory := parse(whole())).directory}:
+    if _place(address) in {"", *map(_place, real), (memory := parse(whole)).directory}:
         return address
     return replace(memory, path=(_place(address), *address.path), values=address.values)
 
 
 async def refresh_mirrors() -> None:
-    """Have this loop's mirrors of the database in memory take in all writes."""
+    """Have this loop's mirrors of databases in this process take in all writes."""
     feed: Any
     for feed in [*mirror_feed._running]:  # noqa: SLF001 - of this package
         is_here = isinstance(feed, mirror_feed.Feed) and feed.loop is asyncio.get_running_loop()
-        if is_here and not feed.caller.closed and getattr(feed.caller, "_node", None) is _node():
+        if is_here and not feed.caller.closed and hasattr(feed.caller, "_node"):
             await feed.refresh()

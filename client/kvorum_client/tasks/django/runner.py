@@ -29,7 +29,7 @@ class IsolatedRunner(DiscoverRunner):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
         _at_once.isolate(isinstance(self, EagerRunner))
-        if self.parallel > 1:  # a database in memory does not survive a fork
+        if self.parallel > 1:  # a forked process cannot have a database of its own
             multiprocessing.set_start_method("spawn", force=True)
 
 
