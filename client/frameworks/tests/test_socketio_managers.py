@@ -120,3 +120,10 @@ def test_gevent_without_its_patches_is_refused():
     """The listener would block all greenlets."""
     with pytest.raises(RuntimeError, match="patch_all"):
         socketio.Server(KvorumManager("memory:"), async_mode="gevent").manager.initialize()
+
+
+def test_managers_that_only_write_leave_one_writer_behind():
+    """A task may make one for each message."""
+    with kvorum.connect("memory:") as db:
+        first, second = (KvorumManager(db, write_only=True) for _ in range(2))
+        assert first._topics is second._topics is not KvorumManager(db, "other", write_only=True)._topics

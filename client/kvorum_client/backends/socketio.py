@@ -34,6 +34,7 @@ class _Server(Topics):
 class _Manager:
     name = "kvorum"
     json: Any
+    write_only: bool
 
     def __init__(
         self, url: Source = None, channel: str = "socketio", *, bytes_per_minute: int = BYTES_PER_MINUTE, **options: Any
@@ -53,7 +54,9 @@ class _Manager:
 
     @property
     def _topics(self) -> _Server:
-        return _Server.of(self._connection.db, self._host, *self._arguments)
+        """Managers that only write share one, because a program may make such a manager for each message."""
+        name = str(self._arguments[::2]) if self.write_only else self._host
+        return _Server.of(self._connection.db, name, *self._arguments)
 
     def _post(self, data: Any) -> Coroutine[Any, Any, object]:
         if len(body := self.json.dumps(data).encode()) > MESSAGE_BYTES_MAX:
