@@ -32,7 +32,7 @@ async def cast(messages: list[tuple[str, str, bytes]], store: Store) -> None:
 async def listen(link: Link, inbox: Inbox, queue: str, binding: tuple[str, str], version: int) -> None:
     """Put what is sent after ``version`` into the inbox. The routing key is a pattern, as on Redis."""
     exchange, pattern = binding[0], binding[1].replace("#", "*") or "*"
-    pause_s = GOSSIP_S * bool(workers) * (pattern == "worker.*")
+    pause_s = GOSSIP_S * bool(workers()) * (pattern == "worker.*")
     span = WatchRange(*link.space.range(prefix=("cast", exchange, re.split(r"[*?[]", pattern)[0])))
     while True:
         try:

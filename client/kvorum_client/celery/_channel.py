@@ -53,7 +53,7 @@ class Channel(virtual.Channel):
 
     def basic_qos(self, *arguments: Any, **options: Any) -> None:
         super().basic_qos(*arguments, **options)
-        self._is_workers = bool(workers)
+        self._is_workers = bool(workers())
 
     def prepare_queue_arguments(self, arguments: Any, **options: Any) -> Any:
         return base.to_rabbitmq_queue_arguments(arguments, **options)
@@ -124,7 +124,7 @@ class Channel(virtual.Channel):
         if (queues := self._route(link, exchange, key, is_transient=is_transient)) is not None:
             if queues := queues or ({self.deadletter_queue: None} if self.deadletter_queue else {}):
                 _publishing.put(link, queues, message, self._get_message_priority(message))
-        elif workers and key and is_transient:
+        elif workers() and key and is_transient:
             self.connection.events = _casts.Events(link)
             self.connection.events.send((exchange, key, _publishing.encode(message)))
         else:
@@ -198,8 +198,9 @@ class Channel(virtual.Channel):
 
     def basic_reject(self, delivery_tag: str, requeue: bool = False) -> None:  # noqa: FBT001, FBT002
         if entry := self.held.get(delivery_tag):
-            changes = {"redelivered": True, "deaths": entry.deaths + (delivery_tag in self.killers)}
-            self._settle([delivery_tag], **changes if requeue else {})
+            # As on Redis, it goes to the queue's end, so that it holds up no others. A killer keeps its place.
+            changes = {"deaths": entry.deaths + 1} if delivery_tag in self.killers else {"place": entry.place[:2]}
+            self._settle([delivery_tag], **{"redelivered": True, **changes} if requeue else {})
         self.killers.discard(delivery_tag)
 
     def basic_recover(self, requeue: bool = False) -> None:  # noqa: ARG002, FBT001, FBT002

@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-import time
+import threading
 import uuid
 from typing import Any, Final
 
@@ -137,7 +137,7 @@ def sweep(backend: Any, db: Database) -> None:
     """Take over each chord that is due at two looks in a row, for as long as the process lives."""
     due: set[str] = set()
     while True:
-        time.sleep(SWEEP_S)
+        threading.Event().wait(SWEEP_S)  # tests replace time.sleep
         with contextlib.suppress(KvorumError):
             before, due = due, {key[-1] for key in db.keys(prefix=("chord", "due", backend.chord_keyprefix))}
             for name in before & due:

@@ -10,12 +10,13 @@ import random
 import threading
 import uuid
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError, WatchRange
 from kvorum_client.celery._keeper import Keeper
 from kvorum_client.celery._link import Link, log, workers
 from kvorum_client.celery._stored import PAGE, Store, parts
+from kvorum_client.toolkit import LEASE_TTL
 from kvorum_idl._clock import monotonic, wall
 
 if TYPE_CHECKING:
@@ -25,13 +26,19 @@ if TYPE_CHECKING:
 class Life:
     """One consumer. It is dead once another one has found it without a lease, and has begun to return its messages."""
 
-    def __init__(self, link: Link, ttl: float) -> None:
-        self.link, self.ttl, self.id, self.lease = link, ttl, uuid.uuid4().hex, 0
+    def __init__(self, link: Link, option: Any, on_lost: Callable[[], None]) -> None:
+        ttl = 0.0
+        with contextlib.suppress(TypeError, ValueError):
+            ttl = float(option)
+        if not LEASE_TTL[0] <= ttl <= LEASE_TTL[1]:
+            msg = f"the transport option lease is {option!r}; it must be a number of seconds, from {LEASE_TTL[2]}"
+            raise ValueError(msg)
+        self.link, self.ttl, self.id, self.lease, self._on_lost = link, ttl, uuid.uuid4().hex, 0, on_lost
         self._renewed_at = monotonic()
         self._queues: list[str] | None = None
         self._keeper: Keeper | None = None
         # Only where tasks run in this process; and not for a test's worker, whose database may be in its memory.
-        pools = {worker.pool_cls.__module__ for worker, process in workers.items() if process == os.getpid()}
+        pools = {worker.pool_cls.__module__ for worker, process in workers().items() if process == os.getpid()}
         is_alone = threading.current_thread() is threading.main_thread() and not link.url.startswith("memory:")
         self._needs_keeper = is_alone and bool(pools - {"celery.concurrency.prefork"})
 
@@ -55,11 +62,22 @@ class Life:
             return True
 
         if not await self.link.transact(register):
-            self.id, self._queues = uuid.uuid4().hex, None
+            await self.begin_anew()
             return False
         self.lease, self._queues = lease, queues
         self._tend_keeper()
         return True
+
+    async def begin_anew(self) -> None:
+        """Return what is stored as held, and take a new id."""
+        while self._queues is not None and await self.link.transact(partial(_bury, self.id, own=True)):
+            pass
+        self.id, self._queues = uuid.uuid4().hex, None
+
+    def _lose(self, lease: int) -> None:
+        if lease and lease == self.lease:
+            self.lease = 0
+            self._on_lost()
 
     async def renew(self) -> None:
         """Renew the lease, or note its end. An outage does not end it: the next leader counts its time anew."""
@@ -69,9 +87,9 @@ class Life:
                 await self.link.client.renew_lease(lease, attempt_s=self.ttl / 4)
                 self._renewed_at = asked_at
             except LeaseNotFoundError:
-                self.lease = 0 if self.lease == lease else self.lease
+                self._lose(lease)
 
-    async def stay(self, on_lost: Callable[[], None]) -> None:
+    async def stay(self) -> None:
         """Renew for ever."""
         while True:
             await asyncio.sleep(self.ttl / 4)
@@ -80,8 +98,6 @@ class Life:
                 await self.renew()
             except KvorumError as problem:
                 self.link.outage.pause_s(problem)  # for its warning
-            if not self.lease:
-                on_lost()
 
     def _tend_keeper(self) -> None:
         if self._keeper and not (self._keeper.lease == self.lease and self._keeper.runs()):
@@ -103,24 +119,28 @@ class Life:
 
     async def _sweep(self) -> None:
         link, span = self.link, WatchRange(*self.link.space.range("consumer"))
-        tr = link.client.transaction()
+        tr, lease, me = link.client.transaction(), self.lease, self.id
         keys = {parts(link.space, key)[1:] for key in await tr.get_keys(span.begin, span.end)}
-        if dead := [name for name, *_ in keys if (name, "alive") not in keys and name != self.id]:
-            await asyncio.sleep(random.uniform(0.2, 0.6))  # it may take a new lease; and one survivor is enough
-        for name in dead:
-            while await link.transact(partial(_bury, name, own=False), attempts=1):
-                pass
+        if me == self.id and (me, "alive") not in keys:  # its lease may live on, if the keys were cleared
+            self._lose(lease)
+        await self._bury_all([name for name, *_ in keys if (name, "alive") not in keys and name != self.id])
         async with link.client.watch(ranges=[span], from_version=await tr.get_read_version()) as events:
             async for event in events:
                 if event.type != "set":
                     return
 
+    async def _bury_all(self, dead: list[str]) -> None:
+        if dead:
+            await asyncio.sleep(random.uniform(0.2, 0.6))  # it may take a new lease; and one survivor is enough
+        for name in dead:
+            while await self.link.transact(partial(_bury, name, own=False), attempts=1):
+                pass
+
     async def leave(self) -> None:
         """Return what this consumer holds. What an outage prevents, the end of the lease does."""
         try:
             with contextlib.suppress(KvorumError):
-                while self._queues is not None and await self.link.transact(partial(_bury, self.id, own=True)):
-                    pass
+                await self.begin_anew()
                 if self.lease:
                     await self.link.client.revoke_lease(self.lease)
         finally:
@@ -132,7 +152,7 @@ async def _bury(name: str, store: Store, *, own: bool) -> bool:
     """Return a page of a consumer's messages; True if there may be more. A countdown that waits has killed nobody."""
     keys = [store.space.pack(("consumer", name)), store.space.pack(("consumer", name, "alive"))]
     state, alive = await store.tr.get_many(keys)
-    if state is None or (alive is not None and not own):
+    if not own and (state is None or alive is not None):
         return False
     held = await store.entries(*store.space.range(("held", name)))
     backs = [each._replace(deaths=each.deaths + (not own and each.eta <= wall()), redelivered=True) for each in held]

@@ -6,9 +6,13 @@ import asyncio
 import functools
 import logging
 import os
+import traceback
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from celery import signals
+from celery import signals, states
+from celery.bootsteps import TERMINATE
+from celery.exceptions import SoftTimeLimitExceeded
+from celery.worker import state as worker_state
 from kombu.exceptions import OperationalError
 
 from kvorum_client import InvalidRequestError, KvorumError, PermissionDeniedError
@@ -24,10 +28,19 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 log: Final = logging.getLogger("kvorum")
-workers: Final[dict[Any, int]] = {}
-"""Celery's workers that run in this process or in its parent, each with the id of its main process."""
-signals.worker_init.connect(lambda sender, **_: workers.update({sender: os.getpid()}), weak=False)
-signals.worker_shutdown.connect(lambda sender, **_: workers.pop(sender, None), weak=False)
+_made: Final[dict[Any, int]] = {}
+signals.worker_init.connect(lambda sender, **_: _made.update({sender: os.getpid()}), weak=False)
+
+
+def workers() -> dict[Any, int]:
+    """Celery's workers that run in this process or in its parent, each with the id of its main process."""
+    # No signal tells of a cold shutdown, which is how a test's worker ends.
+    return {each: pid for each, pid in _made.copy().items() if getattr(each.blueprint, "state", None) != TERMINATE}
+
+
+def is_cold() -> bool:
+    """Whether a cold shutdown has begun. Celery then sets the flag to the exit code, which may be 0."""
+    return worker_state.should_terminate is not None and worker_state.should_terminate is not False
 
 
 class Link:
@@ -52,8 +65,13 @@ class Link:
             raise OperationalError(f"kvorum: {problem}{doubt}") from problem  # noqa: EM102, TRY003
 
     def call(self, body: Callable[[Store], Awaitable[T]], timeout_s: float | None = None) -> T:
-        """Run a transaction for kombu."""
-        return self.run(self.transact(body, wait=bool(workers), timeout_s=timeout_s))
+        """Run a transaction for kombu. A soft time limit does not fail a task that has returned."""
+        while True:
+            try:
+                return self.run(self.transact(body, wait=bool(workers()), timeout_s=timeout_s))
+            except SoftTimeLimitExceeded:
+                if not _sends_successors():
+                    raise
 
     async def transact(self, body: Callable[[Store], Awaitable[T]], *, wait: bool = False, **options: Any) -> T:
         """Run a transaction. With ``wait``, it outlasts an outage, a full store and a refused login."""
@@ -72,6 +90,12 @@ class Link:
             return background(work)
 
         return functools.partial(self.soon, self.bridge.call(begun()).cancel)
+
+
+def _sends_successors() -> bool:
+    """Whether a task has returned, and Celery sends its callbacks or the rest of its chain. No signal tells that."""
+    tracers = [frame.f_locals for frame, _ in traceback.walk_stack(None) if frame.f_code.co_name == "trace_task"]
+    return {each["state"] for each in tracers if "state" in each} == {states.SUCCESS}
 
 
 def background(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

@@ -82,7 +82,7 @@ def put(link: Link, queues: dict[str, float | None], message: dict[str, Any], pr
             store.put(entry, body)
 
     try:
-        link.call(write, PATIENT_S if workers else None)
+        link.call(write, PATIENT_S if workers() else None)
     except TooLargeError as problem:
         text = f"the message {task} has {len(body):,} bytes and was not sent; pass a reference to the data ({problem})"
         raise TooLargeError(text, code=problem.code) from problem

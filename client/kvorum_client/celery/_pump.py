@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 
 from kvorum_client import ClientClosedError, ConflictError, KvorumError, LeaseNotFoundError
 from kvorum_client.celery._life import Life
-from kvorum_client.celery._link import Link, background, workers
+from kvorum_client.celery._link import Link, background, is_cold, workers
 from kvorum_client.celery._stored import LEASE_S, PAGE, Entry, Store
 
 if TYPE_CHECKING:
@@ -41,11 +41,16 @@ class _Commit(NamedTuple):
     taken: list[tuple[Line, Entry]]
 
 
+def _requeues(settled: list[tuple[Entry, Entry | None]]) -> bool:
+    """A commit cannot read a queue to whose end it writes."""
+    return any(back and back.goes_last for _, back in settled)
+
+
 class Pump:
     """The program's threads call the methods that are no coroutines, and change shared state only in single steps."""
 
     def __init__(self, link: Link, inbox: Inbox, options: dict[str, Any]) -> None:
-        self.link, self.inbox, self.life = link, inbox, Life(link, float(options.get("lease", LEASE_S)))
+        self.link, self.inbox, self.life = link, inbox, Life(link, options.get("lease", LEASE_S), self._hurry)
         self.lines: dict[str, Line] = {}
         self.unseen: dict[str, Line] = {}
         """By delivery tag: claimed, but not yet given to the program."""
@@ -59,7 +64,7 @@ class Pump:
         self._lock, self._wake = asyncio.Lock(), asyncio.Event()
         self._urgency = self._news = self._committed = 0
         self._crowd, self._suspect = 1.0, ""
-        self._ends = [*map(link.start, (self._run(), self.life.stay(self._hurry), self.life.look_after_others()))]
+        self._ends = [*map(link.start, (self._run(), self.life.stay(), self.life.look_after_others()))]
 
     def consume(self, line: Line) -> None:
         """Begin to take from a queue."""
@@ -134,7 +139,7 @@ class Pump:
             try:
                 await self.turn()
             except KvorumError as problem:
-                if not workers and not self.link.outage.waits_out(problem):
+                if not workers() and not self.link.outage.waits_out(problem):
                     self.inbox.fail(OperationalError(f"kvorum: {problem}"))
                 await asyncio.sleep(self.link.outage.pause_s(problem))
                 self._hurry()
@@ -165,7 +170,7 @@ class Pump:
             keys = [self.link.space.pack(("consumer", life.id, "alive")), self.link.space.pack(("turn", life.id))]
             alive, mark, *bodies = await tr.get_many(keys + self._bodies(commit))
             if alive is None:  # the mark has gone with the lease, so only the stored messages tell what is held
-                await life.leave()
+                await life.begin_anew()
                 self._forget()
             elif mark == commit.mark:
                 self._hand_out(commit, bodies, None)
@@ -190,7 +195,7 @@ class Pump:
             store.tr.set_read_version(max(self._news, self._committed))
         self._news = 0
         store.settle(settled, self.life.id)
-        rooms = {asked: 1} if asked else self._choose(store)
+        rooms = {} if _requeues(settled) else {asked: 1} if asked else self._choose(store)
         taken = self._select(await self._look(store, rooms, None if asked else self.life.id), rooms)
         store.hold([entry for _, entry in taken], self.life.id)
         version = await store.tr.get_read_version() if rooms else 0
@@ -298,9 +303,9 @@ class Pump:
                     await self.turn()
 
     async def close(self) -> None:
-        """Send the last acks, and give back the rest. A worker waits until its acks are stored."""
+        """Send the last acks, and give back the rest. A warm shutdown waits until the acks are stored."""
         try:
-            while workers and any(back is None for _, back in self.settled):
+            while workers() and not is_cold() and any(back is None for _, back in self.settled):
                 try:
                     await self.turn()
                 except ClientClosedError:

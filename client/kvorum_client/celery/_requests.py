@@ -21,13 +21,28 @@ def follow(request: Any, **_: Any) -> None:
             request.on_failure = partial(_fail, request.on_failure, channel, tag)
 
 
-def _execute(request: Any, channel: Channel, tag: str, *arguments: Any, **options: Any) -> Any:
+def _execute(request: Any, channel: Channel, tag: str, pool: Any, **options: Any) -> Any:
+    """A task may still wait inside its pool. All pools but prefork accept it in the thread that then runs it."""
+    _must_be_held(request(), channel, tag)
+    if not pool.uses_semaphore:
+        request().on_accepted = partial(_accept, request, channel, tag)
+    return type(request()).execute_using_pool(request(), pool, **options)
+
+
+def _accept(request: Any, channel: Channel, tag: str, *arguments: Any, **options: Any) -> None:
+    """Celery leaves an early ack to its loop, which the solo pool blocks until the task has ended."""
+    _must_be_held(request(), channel, tag)
+    type(request()).on_accepted(request(), *arguments, **options)
+    if request().acknowledged:
+        channel.basic_ack(tag)
+
+
+def _must_be_held(request: Any, channel: Channel, tag: str) -> None:
     """A worker that stood still beyond its lease begins no task that has gone to another."""
     if tag in channel.held and (pump := channel.connection.pump).life.may_have_ended:
         pump.link.run(pump.verify(), on_loop=True)
     if tag not in channel.held:
-        raise TaskRevokedError(request().id)
-    return type(request()).execute_using_pool(request(), *arguments, **options)
+        raise TaskRevokedError(request.id)
 
 
 def _fail(on_failure: Any, channel: Channel, tag: str, info: Any, *arguments: Any, **options: Any) -> Any:

@@ -43,6 +43,11 @@ class Entry(NamedTuple):
     redelivered: bool = False
     why: str = ""
 
+    @property
+    def goes_last(self) -> bool:
+        """Whether the place has no versionstamp yet, and gets that of the commit."""
+        return len(self.place) == 2
+
     def value(self) -> bytes:
         """All but the place, which is in the key."""
         return json.dumps(self[1:], separators=(",", ":")).encode()
@@ -97,24 +102,24 @@ class Store:
         return self.space.pack((state, consumer, bool(entry.eta), *entry.place) if consumer else (state, *entry.place))
 
     def put(self, entry: Entry, body: bytes) -> None:
-        """Store a new message, whose place has no versionstamp yet."""
+        """Store a new message."""
         self.tr.set(self.space.pack(("body", entry.id)), body, ttl_s=entry.ttl)
-        self.tr.set_versionstamped_key(self.key(entry, "waiting") + _STAMP, entry.value(), ttl_s=entry.ttl)
-        self._arrived([entry])
+        self.give_back([entry])
 
     def give_back(self, entries: list[Entry]) -> None:
-        """Let messages wait in their old places. Those with a ``why`` or with `DEATHS_MAX` are set aside."""
+        """Let messages wait in their places. Those with a ``why`` or with `DEATHS_MAX` are set aside."""
         waiting = []
         for each in entries:
             why = each.why or (f"{each.deaths} workers died while they held it" if each.deaths >= DEATHS_MAX else "")
             entry = each._replace(why=why, at=wall()) if why else each
-            self.tr.set(self.key(entry, "aside" if why else "waiting"), entry.value(), ttl_s=entry.ttl)
+            key = self.key(entry, "aside" if why else "waiting")
+            if entry.goes_last:
+                self.tr.set_versionstamped_key(key + _STAMP, entry.value(), ttl_s=entry.ttl)
+            else:
+                self.tr.set(key, entry.value(), ttl_s=entry.ttl)
             waiting += [] if why else [entry]
-        self._arrived(waiting)
-
-    def _arrived(self, entries: list[Entry]) -> None:
-        self.count(entries, "waiting", 1)
-        for queue, ttl in {(entry.place[0], entry.ttl) for entry in entries}:
+        self.count(waiting, "waiting", 1)
+        for queue, ttl in {(entry.place[0], entry.ttl) for entry in waiting}:
             self.tr.set(self.space.pack(("queue", queue)), b"", ttl_s=ttl)
 
     def remove(self, entries: list[Entry], state: str, consumer: str = "") -> None:

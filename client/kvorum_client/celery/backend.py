@@ -20,6 +20,7 @@ from kombu.utils.encoding import bytes_to_str, ensure_bytes
 
 from kvorum_client._toolkit import Outage
 from kvorum_client.celery._chords import COUNT_MAX, Chord, sweep
+from kvorum_client.celery._link import is_cold
 from kvorum_client.celery._results import follow, pause
 from kvorum_client.celery._urls import checked, database, shown
 from kvorum_client.database import Database, KvorumError, TooLargeError, Transaction
@@ -50,7 +51,7 @@ def _ends_task(method: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _end_at_cold_shutdown() -> None:
-    if worker_state.should_terminate is not None and worker_state.should_terminate is not False:  # it may be 0
+    if is_cold():
         raise WorkerTerminate(worker_state.should_terminate)
 
 

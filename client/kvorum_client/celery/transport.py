@@ -76,10 +76,12 @@ class Transport(virtual.Transport):
         """Check the keys' format. While a worker starts, Celery does the waiting, and so heeds signals."""
         self.close_connection(self)
         link, self.process = self.link, os.getpid()
-        wait = bool(workers) and (link.has_answered or os.getpid() not in workers.values())
+        wait = bool(workers()) and (link.has_answered or os.getpid() not in workers().values())
         try:
-            if not (wait and link.has_answered):
-                link.bridge.run(link.transact(Store.check_format, wait=wait) if wait else _mark_format(link))
+            if not wait:
+                link.bridge.run(_mark_format(link))
+            elif not link.has_answered:
+                link.call(Store.check_format)
         except KvorumError as problem:
             raise ConnectionLost(f"kvorum: {problem}") from problem  # noqa: EM102, TRY003
         link.has_answered = True
@@ -126,7 +128,7 @@ class Transport(virtual.Transport):
         try:
             callback(message)
         except Exception as problem:
-            if not workers or isinstance(problem, self.connection_errors):
+            if not workers() or isinstance(problem, self.connection_errors):
                 raise
             channel.set_aside(tag, problem)  # it would end this worker, and then the next
         return True

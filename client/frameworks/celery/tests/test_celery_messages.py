@@ -155,20 +155,52 @@ def test_prefetch_bounds_what_is_held_and_can_be_raised(connect):
 
 
 def test_a_message_is_held_until_it_is_settled_or_its_connection_closes(connect):
-    """It goes back to its old place, marked as redelivered. A rejected one is dropped."""
+    """It then goes back to its old place. A rejected one is dropped."""
     first, second = connect(), connect()
     simple = first.SimpleQueue("q")
     for body in "abc":
         simple.put(body)
-    simple.get_nowait().requeue()
-    again = simple.get_nowait()
-    assert (again.payload, again.delivery_info["redelivered"], len(simple)) == ("a", True, 2)
+    assert (simple.get_nowait().payload, len(simple)) == ("a", 2)
     take(second).reject()
     assert simple.get(timeout=60).payload == "c"
     with pytest.raises(queue.Empty):
         second.SimpleQueue("q").get_nowait()
     first.close()
     assert [message.payload for message in iter(partial(take, second), None)] == ["a", "c"]
+
+
+def test_requeued_messages_go_to_the_end(connect):
+    """As on Redis, so that they hold up no others. Here two share a commit."""
+    connection = connect()
+    send(connection, "q", *"abc")
+    got = consume(connection, "q", prefetch=2)
+    drain(connection, got, 2)
+    connection.default_channel._is_workers = True  # which does not wait for each commit
+    for message in got[:2]:
+        message.requeue()
+    got[1].channel.basic_qos(prefetch_count=3)
+    assert drain(connection, got, 5) == [*"abcab"]
+    assert got[-1].delivery_info["redelivered"]
+    assert counts(connection) == (0, 3, 0)
+
+
+def test_a_consumer_whose_keys_were_cleared_is_still_outlived(connect, url):
+    """Tests and operators clear a subspace while workers run."""
+    first, db = connect(), _urls.database(url)
+    assert take(first) is None
+    db.clear()
+    until(lambda: db.count("consumer") == 2, "new registration")
+    send(first, "q", "a")
+    assert take(first)
+    die(first)
+    until(partial(take, connect()), "return")
+
+
+@pytest.mark.parametrize("lease", [0, math.nan, 1e9, "30s"])
+def test_an_impossible_lease_is_refused(connect, lease):
+    """A worker would otherwise look ready, and take nothing."""
+    with pytest.raises(ValueError, match="a second to a year"):
+        consume(connect(lease=lease), "q")
 
 
 def test_a_program_that_is_busy_gives_back_what_it_has_not_seen(connect):
@@ -283,6 +315,7 @@ def test_a_consumer_that_was_taken_for_dead_is_told_and_acks_nothing(connect):
     first, second = connect(lease=600), connect()
     send(first, "q", "a", "b")
     message, _, pump = take(first), take(first), first.transport.pump
+    pump._ends[-1]()  # it stands still, and so does not see its lease end
     pump.link.bridge.call(pump.link.client.revoke_lease(pump.life.lease))
     until(lambda: take(second), "return")
     message.ack()

@@ -22,6 +22,10 @@ def killer():
     note("begin killer")
     os._exit(1)
 
+@app.task
+def early(name):
+    held.run(name)
+
 @app.task(bind=True, acks_late=True)
 def stubborn(self):
     from celery.exceptions import Reject
@@ -80,12 +84,15 @@ def test_a_task_that_holds_the_gil_keeps_its_message(url, make_site):
         site.task("hog", 5).delay().get(60)
         with pytest.raises(TimeoutError):
             changes.next(0.1)
+    site.task("early", "e").delay()
+    site.until(lambda: "e" in site.notes("begin") and survey(site) == (0, 0, 0), "ack while the task runs")
+    site.release("e")
     site.task("held", "a").delay()
     site.until(lambda: "a" in site.notes("begin"))
     assert keepers(worker) == [keeper]
     os.kill(worker.pid, signal.SIGKILL)
     site.worker("solo")
-    site.until(lambda: site.notes("begin") == ["hog", "a", "a"])
+    site.until(lambda: site.notes("begin") == ["hog", "e", "a", "a"])
     site.until(lambda: not keeper.is_running() or keeper.status() == "zombie")
 
 
@@ -133,6 +140,50 @@ def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site, p
     assert site.notes("begin") == ["next"]
 
 
+def test_a_thawed_worker_drops_what_waits_for_a_thread(url, make_site):
+    """Celery cannot take it out of that pool."""
+    site = make_site(url, broker_transport_options={"lease": 2})
+    site.task("held", "a").delay()
+    site.task("mark", "taken").delay()
+    worker = site.worker("threads", concurrency=1)
+    site.until(lambda: site.notes("begin") and worker.text.count("received") == 2)
+    os.kill(worker.pid, signal.SIGSTOP)
+    with site.app.connection() as other:
+        for _ in range(2):
+            site.until(lambda: other.default_channel.basic_get("celery", no_ack=True))
+    os.kill(worker.pid, signal.SIGCONT)
+    site.until(lambda: "went to others" in worker.text)
+    site.release("a")
+    site.task("mark", "next").delay().get(60)
+    assert site.notes("begin") == ["a", "next"]
+
+
+def test_a_soft_time_limit_ends_the_wait_of_a_task_but_not_of_its_chain(site):
+    """The limit strikes in the first try of each put. Afterwards the process of a test's worker is a caller again."""
+    program = """if True:
+        import jobs
+        from celery.contrib.testing.worker import start_worker
+        from celery.exceptions import SoftTimeLimitExceeded
+        from kvorum_client.celery import _link, _stored
+        put, struck = _stored.Store.put, set()
+        def late(store, entry, body):
+            if entry.task == "jobs.mark" and entry.task_id not in struck:
+                struck.add(entry.task_id)
+                raise SoftTimeLimitExceeded
+            put(store, entry, body)
+        _stored.Store.put = late
+        @jobs.app.task
+        def sender():
+            jobs.mark.delay("sent")
+        with start_worker(jobs.app, perform_ping_check=False, loglevel="critical", shutdown_timeout=60):
+            print((jobs.add.s(1, 2) | jobs.mark.s()).delay().get(60))
+            print(type(sender.delay().get(60, propagate=False)).__name__)
+        print(_link.workers())
+    """
+    output = site.run("-W", "ignore", "-c", program).stdout
+    assert output.split() == ["3", "SoftTimeLimitExceeded", "{}"], output
+
+
 def test_an_outage_is_a_pause(own_node, make_site):
     """It is longer than the lease and the timeout. A chain goes on, a caller fails, and a new worker waits."""
     options = {"broker_transport_options": {"lease": 3}, "task_ignore_result": True, "broker_connection_timeout": 0.1}
@@ -153,6 +204,20 @@ def test_an_outage_is_a_pause(own_node, make_site):
     site.until(lambda: survey(site) == (0, 0, 0))
     assert sorted(site.notes("begin")) == ["a", "b", "next"]
     assert "Connection to broker lost" not in first.text
+
+
+def test_a_cold_shutdown_ends_the_wait_for_acks(own_node, make_site):
+    """In an outage."""
+    sooner = "from kvorum_client.celery import _pump\n_pump.CLOSE_S = 0.1\n"
+    site = make_site(f"{own_node.url}/app?timeout=2", sooner, task_ignore_result=True)
+    site.task("held", "a").delay()
+    worker = site.worker("solo")
+    site.until(lambda: site.notes("begin"))
+    own_node.nodes[0].kill()
+    site.release("a")
+    site.until(lambda: "succeeded" in worker.text)
+    os.kill(worker.pid, signal.SIGQUIT)
+    worker.process.wait(60)
 
 
 def test_a_forked_child_leaves_its_parent_its_message(site):
