@@ -164,6 +164,39 @@ def test_a_directory_leaves_room_on_its_volume(tmp_path, monkeypatch):
         assert held(cache, keys) == written[-9:]
 
 
+def test_a_nearly_full_store_keeps_locks_and_cuts_a_budget_above_its_quota(kvorum_db, monkeypatch):
+    """At 70 % the cache must make room for its own writes, and at 76 % small entries are not worth evicting."""
+    cache, keys, stored = Cache(kvorum_db, max_bytes=10**9), [*map(str, range(12))], [0]
+    entries, run = cache._entries, cache._connection.run
+
+    async def usage(_):
+        return stored[0], 1_000_000, 2**60
+
+    monkeypatch.setattr(_entries.Inspector, "usage", usage)
+    assert all(cache.set(key, 1) and run(entries.touch((key,), math.inf)) for key in keys)
+    assert cache.set("page", bytes(150_000))
+    stored[0] = 700_000
+    run(entries._sweep())
+    assert cache.get("page") is None
+    assert all(run(entries.write({(f"lock{key}",): b"1"}, math.inf, exists=False)) for key in keys)
+    stored[0] = 760_000
+    run(entries._sweep())
+    assert all(run(entries.values.exists((f"lock{key}",))) for key in keys)
+
+
+def test_a_cache_from_a_cluster_with_higher_versions_keeps_its_budget(kvorum_db):
+    """As after an import."""
+    keys = [*"abcdefghijkl"]
+    with kvorum.connect("memory:?values=bytes") as other:
+        both = kvorum_db.with_codec("bytes"), other
+        target, source = sorted(both, key=lambda db: Connection(db).run(Connection(db).db.client.get_read_version()))
+        assert all(Cache(source, max_entries=5).set(key, 1) for key in keys[:5])
+        target.set_many(dict(source.items()))
+        cache = Cache(target, max_entries=5)
+        assert all(cache.set(key, 1) for key in keys[5:])
+        assert held(cache, keys) == keys[-5:]
+
+
 @pytest.fixture
 def small_store(tmp_path):
     settings = "[quota]\nsoft_limit_bytes = 8000000\n[mvcc]\nretention_seconds = 1\n[rocksdb]\nwrite_buffer_size_mb = 1"

@@ -43,6 +43,7 @@ def test_a_crawler_evicts_no_session_lock_or_other_cache(settings):
             session.save()
             session.save()
         assert [other.set("key", 1, nx=True), cache.add("lock", 1), cache.lock("report").acquire()] == [True] * 3
+        assert cache.touch(sessions[1].cache_key)
         crawl()
         assert [type(session)(session.session_key)["user"] for session in sessions] == ["ana", "ana"]
         assert (other.get("key"), cache.add("lock", 2), cache.lock("report").locked()) == (1, False, True)
@@ -140,3 +141,8 @@ def test_wrong_options_say_what_to_do(options, text):
     """When the cache is made."""
     with pytest.raises(ImproperlyConfigured, match=text):
         KvorumCache("memory:", {"OPTIONS": options})
+
+
+def test_a_max_entries_below_one_is_no_limit():
+    """0.6.0 took any value."""
+    assert KvorumCache("memory:", {"OPTIONS": {"MAX_ENTRIES": -1}})._limits == (math.inf, math.inf)

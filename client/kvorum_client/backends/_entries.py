@@ -30,7 +30,7 @@ SHRINKS_FROM, DROPS_FROM, EMPTY_FROM, DROPS_ALL_FROM = 0.5, 0.7, 0.75, 0.9  # sh
 BUFFERED_BYTES, COPIES = 32 << 20, 4  # a store's size lacks its write buffer, which several caches fill, each twice
 ROW_BYTES: Final = 200  # what an entry counts beside its key and value
 SPARED_BYTES: Final = 256  # a value of `add`, `touch` or `increment` up to this size may be a lock or a rate limit
-SWEEP_WRITES, SWEEP_S, SWEEP_ROUNDS, WALK_KEYS = 100, 10.0, 4, 50
+SWEEP_WRITES, SWEEP_S, SWEEP_ROUNDS = 100, 10.0, 4
 
 log: Final = logging.getLogger("kvorum")
 _chance: Final = secrets.SystemRandom()
@@ -199,7 +199,7 @@ class Entries:
     async def _pay(self, debt: float) -> None:
         self._gauge.debt += debt
         if self._gauge.debt >= 1:
-            self._gauge.debt = _chance.uniform(-0.5, 0.5)
+            self._gauge.debt = _chance.uniform(0, 0.5)
             with contextlib.suppress(KvorumError):  # the write is done; the next one meets the error
                 await self._sweep()
 
@@ -211,14 +211,15 @@ class Entries:
         gauge.capacity = capacity = named or gauge.refused_at
         if capacity < math.inf:
             share = min(1, max(0, (EMPTY_FROM - stored / capacity) / (EMPTY_FROM - SHRINKS_FROM)))
-            max_bytes = min(max_bytes, share * max(capacity / 8, max_bytes if max_bytes < math.inf else 0))
+            most = max(capacity / 8, min(max_bytes, capacity / 2) if max_bytes < math.inf else 0)
+            max_bytes = min(max_bytes, max(share * most, capacity / 100))  # the rest is for locks and counters
 
         async def swept(tr: AsyncTransaction) -> tuple[int, bool]:
             if next(attempts):  # another process was faster
                 return 0, False
             ledger = Ledger(tr / self._book, await (tr / self._book).get("state"))
-            is_counted = await ledger.count_new()
-            retained = ledger.retained_bytes(await tr.client.get_read_version(), oldest_version)
+            is_counted = await ledger.count_new(version := await tr.client.get_read_version())
+            retained = ledger.retained_bytes(version, oldest_version)
             gauge.used = stored + COPIES * min(retained, BUFFERED_BYTES)
             evicted = await self._evict(tr, await ledger.take_oldest(max_entries, max_bytes)) if is_counted else 0
             for key, head in await self._walk(tr, ledger) if is_counted else ():
@@ -255,14 +256,10 @@ class Entries:
         """The next few entries that lack a row, as those of releases before 0.7.0 do."""
         if self._strays is None or 0 < ledger.walks_at - wall() <= SWEEP_S:
             return []
-        (start, session), after = self._strays, ledger.walked and (*ledger.walked, True)
-        found = await tr.client.get_keys(
-            *tr.space.range("value", prefix=("value", start), begin=after), limit=WALK_KEYS
-        )
-        keys: list[Any] = [*map(tr.space.unpack, found)]
+        start, session = self._strays
+        keys = await ledger.next_keys(tr, start)
         rows = await (tr / self._book).get_many([("entry", key[1]) for key in keys])
         strays = [key[1:] for key, row in zip(keys, rows, strict=True) if not (row or session.search(key[1]))]
-        ledger.walked = keys[-1] if len(keys) == WALK_KEYS else None
         ledger.walks_at = 0 if strays else wall() + SWEEP_S
         return [(key, head) for key, head in zip(strays, await self.values.heads(tr, strays), strict=True) if head]
 

@@ -11,13 +11,14 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client.backends.values import ttl_until
-from kvorum_client.tuples import pack, unpack
+from kvorum_client.tuples import Versionstamp, pack, unpack
 from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncTransaction
 
 PAGE: Final = 200
+WALK_KEYS: Final = 50
 SPARED_MIN: Final = 10
 STATE_TTL_S: Final = 30 * 86_400
 _fields: Final[Any] = unpack
@@ -78,11 +79,23 @@ class Ledger:
             self._mark, self._older, self._newer = version, self._newer, 0
         return int(self._older + self._newer)
 
-    async def count_new(self) -> bool:
+    async def _restamp(self, now: Versionstamp) -> None:
+        """An import has brought rows of a cluster with higher versions. Append a page of them, and then count anew."""
+        for row in (rows := await self._rows(now)):
+            self._book.delete(("log", row.stamp))
+            note(self._book, row.name, row.size, row.until, is_spared=row.is_spared)
+        if len(rows) < PAGE:
+            self._book.clear("entry")
+            self._counted, self._evicted, self._mark, self._totals = None, None, 0, {}
+
+    async def count_new(self, version: int) -> bool:
         """Count a page of new rows, each instead of its entry's former one; returns whether that was all."""
+        if self._counted and self._counted > (now := Versionstamp(version.to_bytes(10))):
+            await self._restamp(now)
+            return False
         rows = await self._rows(self._counted)
         found = await self._book.get_many([("entry", row.name) for row in rows])
-        latest = {row.name: Row(*_fields(former)) for row, former in zip(rows, found, strict=True) if former}
+        latest = {row.name: row for row in map(Row._make, map(_fields, filter(None, found)))}
         for row in rows:
             if (former := latest.pop(row.name, None)) and former.stamp != row.stamp:
                 self._count(former, -1)
@@ -94,6 +107,13 @@ class Ledger:
                 self._book.delete_many([("log", row.stamp), ("entry", row.name)])
             self._counted, self._newer = row.stamp, self._newer + row.size
         return len(rows) < PAGE
+
+    async def next_keys(self, tr: AsyncTransaction, start: str) -> list[Any]:
+        """The next few keys of values whose names begin with ``start``; after the last ones, the first again."""
+        span = tr.space.range("value", prefix=("value", start), begin=self.walked and (*self.walked, True))
+        keys = [*map(tr.space.unpack, await tr.client.get_keys(*span, limit=WALK_KEYS))]
+        self.walked = keys[-1] if len(keys) == WALK_KEYS else None
+        return keys
 
     async def take_oldest(self, entries: float, size: float) -> list[str | bytes]:
         """Forget a page at most of what exceeds a budget; returns its names. Spared rows, if few, go to the end."""

@@ -19,6 +19,10 @@ class LockError(ValueError):
     """A cache's lock was not acquired in time, or is not held."""
 
 
+def _given(*choices: float | None) -> float:
+    return next(each for each in choices if each is not None)
+
+
 @dataclass
 class CacheLock:
     """It has the methods of redis-py's lock, and like that one it ends after ``timeout`` seconds."""
@@ -39,9 +43,9 @@ class CacheLock:
         token: str | bytes | None = None,
     ) -> bool:
         """Take the lock, and return whether that worked. What is not given comes from ``cache.lock``."""
-        sleep = self.sleep if sleep is None else sleep
-        wait = next(each for each in (blocking_timeout, self.blocking_timeout, math.inf) if each is not None)
-        end = monotonic() + (wait if (self.blocking if blocking is None else blocking) else -1)
+        sleep = _given(sleep, self.sleep)
+        wait = _given(blocking_timeout, self.blocking_timeout, math.inf)
+        end = monotonic() + (wait if _given(blocking, self.blocking) else -1)
         token = token.encode() if isinstance(token, str) else token or secrets.token_hex().encode()
         while not self.db.set_if_absent(self.name, token, ttl=ttl_until(wall() + (self.timeout or math.inf))):
             if monotonic() + sleep > end:

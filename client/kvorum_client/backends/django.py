@@ -20,7 +20,7 @@ import re
 import threading
 from functools import cached_property
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvorum_client.backends._entries import CacheStats, Entries, budget
 from kvorum_client.backends._lock import CacheLock, LockError
@@ -94,7 +94,7 @@ class KvorumCache(BaseCache):
             msg += "Timeouts and logins are part of LOCATION, as in ?timeout=2&token_file=/path"
             raise ImproperlyConfigured(msg)
         try:
-            entries = options.get("MAX_ENTRIES", params.get("max_entries"))
+            entries = options.get("MAX_ENTRIES", params.get("max_entries")) and max(cast("Any", self)._max_entries, 0)  # noqa: SLF001 - as Django reads it
             self._limits = budget("MAX_ENTRIES", entries or None), budget("MAX_BYTES", options.get("MAX_BYTES"))
         except ValueError as problem:
             raise ImproperlyConfigured(problem) from None
@@ -185,7 +185,8 @@ class KvorumCache(BaseCache):
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a new timeout for a key, and return whether the key exists."""
-        return self._run(self._entries.touch(self._key(key, version), self._until(timeout)), in_outage=False)
+        among = self._entries.values if _SESSION.match(str(key)) else self._entries
+        return self._run(among.touch(self._key(key, version), self._until(timeout)), in_outage=False)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """

@@ -70,8 +70,8 @@ class KvorumCache(BaseCache):
 
     def add(self, key: str, value: Any, timeout: Any = None) -> bool:
         """Atomically set a key if it does not exist, and return whether it was set."""
-        values = {(fitting(key),): self.serializer.dumps(value) or b""}
-        return self._connection.run(self._entries.write(values, self._until(timeout), exists=False))
+        values, is_kept = {(fitting(key),): self.serializer.dumps(value) or b""}, key.startswith("session:")
+        return self._connection.run(self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept))
 
     def inc(self, key: str, delta: int = 1) -> Any:
         """Atomically add to a number, and return the sum. A missing key counts as 0, and gets the default timeout."""
