@@ -127,3 +127,9 @@ def test_managers_that_only_write_leave_one_writer_behind():
     with kvorum.connect("memory:") as db:
         first, second = (KvorumManager(db, write_only=True) for _ in range(2))
         assert first._topics is second._topics is not KvorumManager(db, "other", write_only=True)._topics
+
+
+def test_a_leftover_url_of_redis_is_named_without_its_password():
+    """It is refused before anything connects."""
+    with pytest.raises(ValueError, match=r"^this is a URL of Redis: write kvorum://[^@]*$"):
+        KvorumManager("redis://:secret@127.0.0.1:1/1", write_only=True).emit("news", 1)

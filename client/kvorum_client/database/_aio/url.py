@@ -159,6 +159,9 @@ def _parts(url: str) -> SplitResult:
     if re.search(r"[^\s,/?&][\t\r\n]+[^\s,/?&#]", text.partition("#")[0]):
         msg = "the URL has a line break or a tab in the middle: does it hold more than the URL?"
         raise ValueError(msg)
+    if re.match(r"rediss?://[^/]*@", text):  # it has a password, so it is not shown
+        msg = f"this is a URL of Redis: write {FORMS}"
+        raise ValueError(msg)
     if re.match(r"(?!file:)[^#]*[^#\s]#", text):
         warnings.warn("all after the # in the URL is ignored; if it belongs to a name, write %23", stacklevel=4)
     return split(text)
