@@ -217,7 +217,9 @@ def test_crawlers_never_fill_the_quota_and_the_caches_take_writes_again(small_st
             cache.set(str(number), CHANCE.randbytes(50_000))
             small_store.increment("jobs")
         assert cache.stats().dropped
+        end = time.monotonic() + 200  # pytest's timeout does not end a thread
         while not cache.set("again", bytes(50_000)):
+            assert time.monotonic() < end, cache._entries._gauge
             time.sleep(0.1)
 
     with ThreadPoolExecutor(3) as pool:
