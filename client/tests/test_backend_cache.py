@@ -4,15 +4,14 @@ import math
 import pickle
 import random
 import re
-import shutil
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
 import kvorum
+from kvorum.app.node import Node
 from kvorum.testing import LocalCluster
 from kvorum_client.backends import _entries, _ledger
 from kvorum_client.backends._entries import Entries
@@ -154,9 +153,10 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
         assert book.count("log") == book.count("entry") <= 20
 
 
-def test_a_directory_leaves_room_on_its_volume(tmp_path, monkeypatch):
+def test_a_node_s_volume_keeps_room(tmp_path, monkeypatch):
     """Without a budget or a quota."""
-    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=8_000_000))
+    sizes = Node._sizes
+    monkeypatch.setattr(Node, "_sizes", lambda node: sizes(node) | {"free_bytes": min(sizes(node)["free_bytes"], 8e6)})
     with kvorum.connect(f"file:{tmp_path}") as db:
         cache, keys = Cache(db), [*map(str, range(40))]
         written = [key for key in keys if cache.set(key, bytes(50_000))]

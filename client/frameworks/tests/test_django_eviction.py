@@ -143,6 +143,7 @@ def test_wrong_options_say_what_to_do(options, text):
         KvorumCache("memory:", {"OPTIONS": options})
 
 
-def test_a_max_entries_below_one_is_no_limit():
-    """0.6.0 took any value."""
-    assert KvorumCache("memory:", {"OPTIONS": {"MAX_ENTRIES": -1}})._limits == (math.inf, math.inf)
+@pytest.mark.parametrize("options", [{"MAX_ENTRIES": -1}, {"CLIENT_CLASS": "", "MAX_BYTES": ""}])
+def test_options_that_mean_nothing_are_no_limit(options):
+    """0.6.0 took any MAX_ENTRIES, and a site may fill its options from variables that are not set."""
+    assert KvorumCache("memory:", {"OPTIONS": options})._limits == (math.inf, math.inf)

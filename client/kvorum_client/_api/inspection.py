@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
-import shutil
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._calls.batches import operation
@@ -37,11 +35,10 @@ class Inspector:
     async def usage(self) -> tuple[int, int, int]:
         """The size of the store's files, its limit (0 if unknown), and the oldest readable version."""
         reply = await self._caller.call("getStatus", {"with_overview": True})
-        figures, directory = json.loads(reply.overview or "{}"), getattr(self.client, "_volume", None)
+        figures = json.loads(reply.overview or "{}")
         stored, capacity = figures.get("bytes", 0), figures.get("quota_bytes", 0)
-        if directory and not capacity:  # the log and the headroom take up to half of a volume
-            with contextlib.suppress(OSError):
-                capacity = (stored + shutil.disk_usage(directory).free) // 2
+        if "free_bytes" in figures and not capacity:  # the log and the headroom take up to half of a volume
+            capacity = (stored + figures["free_bytes"]) // 2
         return stored, capacity, reply.low_watermark or 0
 
     async def user_of(self, token: str) -> str:

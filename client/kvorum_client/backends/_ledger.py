@@ -11,7 +11,8 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client.backends.values import ttl_until
-from kvorum_client.tuples import Versionstamp, pack, unpack
+from kvorum_client.database import Versionstamp
+from kvorum_client.tuples import pack, unpack
 from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:

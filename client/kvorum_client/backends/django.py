@@ -80,6 +80,16 @@ def _follow_settings(*, setting: str, value: Any, enter: bool, **_: Any) -> None
 setting_changed.connect(_follow_settings)
 
 
+def _checked(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The options without empty ones, which a site may take from variables that are not set."""
+    options = {name: value for name, value in given.items() if value != ""}
+    if unknown := sorted(options.keys() - _OPTIONS):
+        msg = f"remove {', '.join(unknown)} from the cache's OPTIONS: kvorum takes only {', '.join(_OPTIONS)}. "
+        msg += "Timeouts and logins are part of LOCATION, as in ?timeout=2&token_file=/path"
+        raise ImproperlyConfigured(msg)
+    return options
+
+
 class KvorumCache(BaseCache):
     """A Django cache back end. ``LOCATION`` is a URL of `kvorum.connect`; by default the URL in KVORUM_URL."""
 
@@ -88,11 +98,7 @@ class KvorumCache(BaseCache):
         if not isinstance(location, str):
             msg = f"LOCATION must be one URL, such as 'kvorum://host1,host2/app' or 'file:./app-data', not {location!r}"
             raise ImproperlyConfigured(msg)
-        options = params.get("OPTIONS", {})
-        if unknown := sorted(options.keys() - _OPTIONS):
-            msg = f"remove {', '.join(unknown)} from the cache's OPTIONS: kvorum takes only {', '.join(_OPTIONS)}. "
-            msg += "Timeouts and logins are part of LOCATION, as in ?timeout=2&token_file=/path"
-            raise ImproperlyConfigured(msg)
+        options = _checked(params.get("OPTIONS", {}))
         try:
             entries = options.get("MAX_ENTRIES", params.get("max_entries")) and max(cast("Any", self)._max_entries, 0)  # noqa: SLF001 - as Django reads it
             self._limits = budget("MAX_ENTRIES", entries or None), budget("MAX_BYTES", options.get("MAX_BYTES"))

@@ -263,7 +263,8 @@ class Node:
         return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
 
     def _sizes(self) -> dict[str, int]:
-        return {"bytes": self.engine.files().bytes, "quota_bytes": self.quota.limit_bytes}
+        stored = self.engine.files().bytes
+        return {"bytes": stored, "quota_bytes": self.quota.limit_bytes, "free_bytes": self.space.free_bytes}
 
     def _listed(self) -> Listed:
         if self.scaler is not None:

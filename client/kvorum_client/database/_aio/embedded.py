@@ -85,13 +85,11 @@ def never_own() -> None:
 def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClient:
     """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
     if address.directory is None or address.exclusive:
-        return EmbeddedClient(
-            open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer, volume=address.directory
-        )
+        return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
     own = address.own and _may_own
     node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, own=own))
     _shared.add(node)
-    return _SharedClient(node, timeout_s=address.timeout_s, observer=observer, volume=address.directory)
+    return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 
 
 def open_embedded(directory: str | None) -> EmbeddedNode:
@@ -186,10 +184,8 @@ class _StoreCaller(DirectCaller):
 class EmbeddedClient(OwnedClient):
     """A client of one embedded node, which ends with it."""
 
-    def __init__(
-        self, node: EmbeddedNode, *, timeout_s: float, observer: Observer | None = None, volume: str | None = None
-    ) -> None:
-        self._node, self._volume = node, volume
+    def __init__(self, node: EmbeddedNode, *, timeout_s: float, observer: Observer | None = None) -> None:
+        self._node = node
         self._observed = observer is not None
         self._leave = self._when_dropped(node.leave_soon)
         connector = functools.partial(_connect, node)
