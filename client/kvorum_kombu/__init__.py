@@ -23,6 +23,7 @@ _TAKEN_FOR_A_HOST: Final = re.compile(
 
 def shown(url: str) -> str:
     """The URL without options and without a login. kvorum refuses a token in either place, but users try both."""
+    url = re.sub(r"^(?=file:|memory:)", "kvorum+", url)  # Celery and kombu cut that off
     return re.sub(r"//.*@", "//", url).partition("?")[0]
 
 

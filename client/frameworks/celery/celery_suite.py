@@ -6,6 +6,7 @@ import os
 import re
 import sys
 import tempfile
+import time
 import types
 from collections.abc import Iterator
 from importlib.metadata import version
@@ -14,7 +15,6 @@ from typing import Any
 
 import pytest
 import redis
-from celery.contrib.testing.manager import Manager
 
 from kvorum.testing import LocalCluster, Process, find_free_ports, wait_for
 
@@ -69,7 +69,9 @@ def _worker(celery_session_worker: Any, request: pytest.FixtureRequest) -> Itera
     """Some tests count on an earlier test to have started the worker. In Celery 5.3, one leaves the worker busy."""
     yield
     if request.node.name == "test_revoked_by_headers_complex_canvas":
-        Manager(celery_session_worker.app).wait_until_idle()
+        inspect = celery_session_worker.app.control.inspect(timeout=60, limit=1)
+        while any(inspect.reserved().values()) or any(inspect.active().values()):
+            time.sleep(1)
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

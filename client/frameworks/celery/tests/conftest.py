@@ -130,7 +130,12 @@ class Site:
 
     def until(self, look, what="change", timeout_s=60):
         """Wait for a true value while a process of the site runs. A failure shows the end of their output."""
-        return wait_for(look, what, self.processes, timeout_s)
+        try:
+            return wait_for(look, what, self.processes, timeout_s)
+        except RuntimeError:  # all have ended, perhaps since the latest look
+            if found := look():
+                return found
+            raise
 
     def close(self):
         for process in self.processes:

@@ -41,12 +41,13 @@ def application(url):
     ],
 )
 def test_url_survives_clones_and_pickles(written, meant):
-    """Of a connection, and of a back end. Nothing connects."""
+    """Of a connection, and of a back end. The banner shows it without options. Nothing connects."""
     app = application(written)
     first = app.connection_for_write()
     for each in (first, first.clone().clone(), pickle.loads(pickle.dumps(first))):
         assert isinstance(each.transport, Transport)
         assert _urls.broker_url(each) == (meant or written)
+    assert first.as_uri() == app.backend.as_uri() == written.partition("?")[0]
     for each in (app.backend, pickle.loads(pickle.dumps(app.backend))):
         assert isinstance(each, Backend)
         assert _urls.checked(each.url) == (meant or written)

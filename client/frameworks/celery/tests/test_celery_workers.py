@@ -1,9 +1,11 @@
 """What the broker promises to Celery's workers."""
 
+import contextlib
 import os
 import signal
 import time
 
+import celery
 import psutil
 import pytest
 from kombu.exceptions import OperationalError
@@ -41,8 +43,11 @@ def survey(site, queue="celery"):
 
 
 def keepers(worker):
-    children = psutil.Process(worker.pid).children()
-    return [each for each in children if each.status() != "zombie" and "_keeper" in " ".join(each.cmdline())]
+    found = []
+    for each in psutil.Process(worker.pid).children():
+        with contextlib.suppress(psutil.NoSuchProcess):
+            found += [each] if each.status() != "zombie" and "_keeper" in " ".join(each.cmdline()) else []
+    return found
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
@@ -65,7 +70,8 @@ def test_a_worker_runs_tasks_obeys_and_reports(site, pool):
             site.release("a")
             while not {"worker-online", "task-started", "task-revoked", "worker-offline"} <= {*events}:
                 listening.drain_events(timeout=60)
-    site.until(lambda: survey(site) == (5, 0, 0))
+    may_drop_the_ack = pool == "gevent" and celery.VERSION < (5, 4)  # on any broker
+    site.until(lambda: survey(site) in {(5, 0, 0), (5 + may_drop_the_ack, 0, 0)})
     assert site.notes("begin") == ["a"]
 
 
@@ -110,6 +116,7 @@ def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
     assert site.notes("begin").count("killer") == 2
 
 
+@pytest.mark.skipif(celery.VERSION < (5, 6), reason="the setting came with Celery 5.6")
 def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
     """With ``worker_disable_prefetch``."""
     site = make_site(url, worker_disable_prefetch=True)
