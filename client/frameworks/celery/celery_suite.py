@@ -38,7 +38,8 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     url = f"redis://127.0.0.1:{port}/0" if early_config.known_args_namespace.on_redis else f"{node}/{port}"
     os.environ.update(TEST_BROKER=url, TEST_BACKEND=url, CELERY_BROKER_URL=url, C_FORCE_ROOT="1")
     os.environ.update(REDIS_HOST="127.0.0.1", REDIS_PORT=port, WORKER_LOGLEVEL="INFO")
-    redis.StrictRedis = functools.partial(redis.Redis, port=port)  # the tests of Celery 5.3 know only the default port
+    # The tests of Celery 5.3 know only the default port, and block for longer than a newer redis-py allows.
+    redis.StrictRedis = functools.partial(redis.Redis, port=port, socket_timeout=None)
 
 
 def _start_servers(config: pytest.Config) -> None:
