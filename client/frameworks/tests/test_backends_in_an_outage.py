@@ -7,13 +7,14 @@ from concurrent.futures import ThreadPoolExecutor
 import flask
 import flask_limiter
 import pytest
+from django.test import override_settings
 from limits.storage import storage_from_string
 
 import kvorum
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
 from kvorum.testing import wait_for
 from kvorum_client.backends.connection import _databases
-from kvorum_client.backends.django import KvorumCache
+from kvorum_client.backends.django import KvorumCache, SessionStore
 
 IGNORING = {"OPTIONS": {"IGNORE_EXCEPTIONS": True}}
 
@@ -68,3 +69,23 @@ def test_flask_limiter_falls_back_and_no_further_request_waits(cluster, impatien
         with pytest.raises(kvorum.UnavailableError, match="not tried"):
             asyncio.run(storage_from_string(f"async+{impatient}").incr("key", 10))
     wait_for(lambda: storage.check() or None, "the storage", cluster.nodes)
+
+
+def test_a_request_waits_once_for_its_session(cluster, impatient, monkeypatch):
+    """Django's error report asks again. A session that lives on, as that of a websocket, recovers."""
+    monkeypatch.setattr("kvorum_client.backends.django.monotonic", lambda: 100)
+    cache = KvorumCache(impatient, IGNORING)
+    cache.get("n")  # the database outlasts the settings
+    settings = {"BACKEND": f"{KvorumCache.__module__}.KvorumCache", "LOCATION": impatient}
+    with override_settings(CACHES={"default": settings}):
+        session, calls = SessionStore("a" * 32), []
+        run = session._run
+        session._run = lambda work: calls.append(work) or run(work)
+        with without_quorum(cluster):
+            for _ in range(5):
+                with pytest.raises(kvorum.UnavailableError):
+                    session.get("user")
+        assert len(calls) == 1
+        monkeypatch.setattr("kvorum_client.backends.django.monotonic", lambda: 106)
+        wait_for(lambda: cache.set_many({"n": 1}) == [] or None, "a write", cluster.nodes)
+        assert session.load() == {}

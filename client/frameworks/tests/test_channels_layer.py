@@ -337,3 +337,72 @@ async def test_a_site_s_tests_are_isolated_and_may_freeze_the_clock():
                 assert [await each.receive_from(WAIT_S) for each in sockets] == [text, text]
                 for each in sockets:
                     await each.disconnect(timeout=WAIT_S)
+
+
+def test_a_leftover_key_for_encryption_is_explained():
+    """Whoever removes it must learn what that means."""
+    with pytest.raises(InvalidChannelLayerError, match="remove symmetric_encryption_keys .* without encryption"):
+        Layer(symmetric_encryption_keys=["secret"])
+
+
+async def test_changes_of_groups_survive_history_that_is_gone(db, monkeypatch):
+    """They are committed while the watch is away, and the watch never reports them."""
+    layer, cut, back, polls = Layer(db), [], asyncio.Event(), spy(monkeypatch, Watch, "poll")
+    real, is_away = Watch.poll, False
+
+    async def poll(watch, *given):
+        nonlocal is_away
+        found = await real(watch, *given)
+        if cut and cut.pop():
+            is_away = True
+            await back.wait()
+            msg = "too old"
+            raise kvorum.HistoryGoneError(msg)
+        return found
+
+    async def come_back():
+        back.set()
+
+    monkeypatch.setattr(Watch, "poll", poll)
+    channel = await member(layer, "old")
+    await rest(layer, channel)
+    cut.append(True)
+    await at_once(layer, [layer.group_add("new", channel), layer.group_discard("old", channel)])
+    async with asyncio.timeout(WAIT_S):
+        while not is_away:
+            await asyncio.sleep(0.01)
+        count = len(polls)
+        await layer._connection.arun(come_back())
+        while len(polls) == count:
+            await asyncio.sleep(0.01)
+    for group in ("old", "new"):
+        await layer.group_send(group, {"n": group})
+    assert (await rest(layer, channel), layer._process.owed) == (["new"], {})
+
+
+async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch, caplog):
+    """No commit fails, and senders give up waiting. After ``expiry``, further messages are dropped."""
+    layer, real, go = Layer(db, expiry=0.1), Transaction.commit, asyncio.Event()
+
+    async def commit(tr):
+        await go.wait()
+        return await real(tr)
+
+    async def send(count):
+        calls = [asyncio.create_task(layer.group_send("g", {})) for _ in range(count)]
+        await asyncio.sleep(0.15)
+        for call in calls:
+            call.cancel()
+
+    async def overload():
+        await send(1)
+        await send(200)
+        waiting = len(layer._process._outbox)
+        go.set()
+        await layer._process._outbox[-1].tried.wait()
+        return waiting
+
+    monkeypatch.setattr("kvorum_client.backends._topics.BATCH_WRITES", 1)
+    monkeypatch.setattr(Transaction, "commit", commit)
+    assert await layer._connection.arun(overload()) == 65
+    assert "too many wait for the database" in caplog.text

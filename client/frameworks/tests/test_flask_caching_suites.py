@@ -112,3 +112,16 @@ def test_the_settings_of_the_manual_give_a_budget_that_spares_sessions():
     assert all(cache.set(key, 1) for key in keys)
     assert [key for key in keys if cache.has(key)] == ["session:ana", *keys[-5:]]
     assert cache.cache.stats().evictions == 15
+
+
+def test_leftover_settings_of_redis_are_explained(app, monkeypatch):
+    """An address of Redis does no harm beside one of kvorum."""
+    monkeypatch.delenv("KVORUM_URL", raising=False)
+    with pytest.raises(TypeError, match="remove socket_timeout from CACHE_OPTIONS: .*timeout=2"):
+        flask_caching.Cache(app, config={"CACHE_OPTIONS": {"socket_timeout": 3}})
+    for name in ("CACHE_REDIS_URL", "CACHE_REDIS_HOST"):
+        assert flask_caching.Cache(app, config={name: "old"}).set("k", 1)
+        with pytest.raises(ValueError, match="set CACHE_KVORUM_URL"):
+            flask_caching.Cache(app, config={name: "old", "CACHE_KVORUM_URL": None})
+    monkeypatch.setenv("KVORUM_URL", URL)
+    flask_caching.Cache(app, config={"CACHE_REDIS_URL": "old", "CACHE_KVORUM_URL": None})

@@ -133,3 +133,9 @@ def test_a_leftover_url_of_redis_is_named_without_its_password():
     """It is refused before anything connects."""
     with pytest.raises(ValueError, match=r"^this is a URL of Redis: write kvorum://[^@]*$"):
         KvorumManager("redis://:secret@127.0.0.1:1/1", write_only=True).emit("news", 1)
+
+
+def test_leftover_options_of_redis_are_explained():
+    """The message says where timeouts go."""
+    with pytest.raises(TypeError, match="remove redis_options: .*timeout=2"):
+        KvorumManager("memory:", redis_options={"socket_timeout": 3})

@@ -32,7 +32,7 @@ BYTES_PER_MINUTE: Final = 50_000_000
 KEY_BYTES: Final = 100
 BATCH_WRITES, BATCH_BYTES = 250, 1_000_000
 BATCHES_MAX: Final = 64
-"""So many wait in an outage."""
+"""So many wait in an outage, or for a cluster that is further behind than the expiry."""
 
 log: Final = logging.getLogger("kvorum")
 
@@ -77,6 +77,7 @@ class Topics:
         self.db, self.expiry, self._limit, self.id = db, expiry, bytes_per_minute, secrets.token_hex(8)
         self._budget, self._budget_until = bytes_per_minute, 0.0
         self.watched: set[Topic] = set()
+        self.owed: dict[object, tuple[Topic, bytes]] = {}  # its orders to itself, which a gap in the watch must keep
         self._outbox: deque[Batch] = deque()
         self._unheard = weakref.WeakValueDictionary[bytes, Batch]()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -129,7 +130,7 @@ class Topics:
 
     async def post(self, write: Callable[[Batch], Awaitable[bool]], size: int = 0) -> bool | None:
         """Write, and return whether that was done; None if it waits for the end of an outage. A message has a size."""
-        if self._is_stalled and len(self._outbox) > BATCHES_MAX:
+        if len(self._outbox) > BATCHES_MAX and (self._is_stalled or self._is_late()):
             return self.drop("too many wait for the database")
         if not self._outbox:
             self.spawn(self._write())
@@ -213,7 +214,10 @@ class Topics:
             watch = self.db.client.watch(from_version=start)
             while True:
                 try:
-                    version = version if version is not None else await self.once(Transaction.get_read_version)
+                    if version is None:
+                        version = await self.once(Transaction.get_read_version)
+                        self.deliver([*self.owed.values()])
+                        self.watched = self.wanted([])
                     ranges = [WatchRange(*self.db.space.range(("topic", *topic))) for topic in self.watched]
                     events, reached = await watch.poll(ranges, version, WATCH_WAIT_S)
                     version = reached if self._take(events) else version

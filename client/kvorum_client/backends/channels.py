@@ -83,6 +83,8 @@ class _Process(Topics):
 
     def _obey(self, order: bytes, mail: dict[str, list[bytes]]) -> None:
         verb, channel, rest = order.split(b" ", 2)
+        if verb != b"send" and self.owed.get(member := (rest.decode(), channel.decode()), ((), b""))[1] == order:
+            del self.owed[member]
         if verb == b"send":
             mail[channel.decode()].append(rest)
         elif verb == b"add":
@@ -109,6 +111,8 @@ class _Process(Topics):
         order, topic = f"{verb} {channel} {group}".encode(), _process_of(channel)
 
         async def write(batch: Batch) -> bool:
+            if topic[1] == self.id:
+                self.owed[group, channel] = topic, order
             if "!" in channel:
                 return await batch.cast(topic, order)
             if verb == "add":
@@ -186,6 +190,7 @@ class KvorumChannelLayer(BaseChannelLayer):
     ) -> None:
         if others:
             msg = f'remove {", ".join(others)} from the CONFIG of CHANNEL_LAYERS: kvorum finds its cluster by "url"'
+            msg += ", and stores messages without encryption" * ("symmetric_encryption_keys" in others)
             raise InvalidChannelLayerError(msg)
         super().__init__(ttl_of(expiry), capacity, self.compile_capacities(channel_capacity or {}))
         self.prefix, self.group_expiry, self.bytes_per_minute = prefix, group_expiry, bytes_per_minute

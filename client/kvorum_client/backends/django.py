@@ -28,8 +28,9 @@ from kvorum_client.backends.breaker import OUTAGE, guarded
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Head, Name, fitting
+from kvorum_client.database import UnavailableError
 from kvorum_client.toolkit import check_url
-from kvorum_idl._clock import wall
+from kvorum_idl._clock import monotonic, wall
 
 with extra("django"):
     from asgiref.sync import sync_to_async
@@ -305,6 +306,7 @@ class SessionStore(SessionBase):
     """
 
     _session_key: str | None
+    _fails_until, _failure = -math.inf, ""
 
     def __init__(self, session_key: str | None = None) -> None:
         super().__init__(session_key)
@@ -322,7 +324,13 @@ class SessionStore(SessionBase):
 
     def load(self) -> Any:
         """Return the session's data. An expired or missing session is empty, and gets a new key when it is saved."""
-        found = self._run(self._values.get(self._key(self.session_key))) if self.session_key else None
+        if monotonic() < self._fails_until:  # Django's report of the first error asks four more times
+            raise UnavailableError(self._failure)
+        try:
+            found = self._run(self._values.get(self._key(self.session_key))) if self.session_key else None
+        except OUTAGE as problem:
+            self._fails_until, self._failure = monotonic() + 5, str(problem)
+            raise
         if found is None:
             self._session_key = None
             return {}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import math
+import os
 from typing import Any
 
 from kvorum_client.backends._entries import CacheStats, Entries, budget
@@ -27,6 +28,9 @@ class KvorumCache(BaseCache):
     def __init__(
         self, url: Source = None, key_prefix: str = "", threshold: int = 0, max_bytes: int | None = None, **options: Any
     ) -> None:
+        if unknown := ", ".join(sorted(options.keys() - {"default_timeout", "ignore_delete_many_errors"})):
+            msg = f"remove {unknown} from CACHE_OPTIONS: timeouts and logins are part of the URL, as in ?timeout=2"
+            raise TypeError(msg)
         super().__init__(**options)
         self.key_prefix, self._connection = key_prefix, Connection(url)
         self._limits = budget("CACHE_THRESHOLD", threshold or None), budget("max_bytes", max_bytes)
@@ -34,6 +38,10 @@ class KvorumCache(BaseCache):
     @classmethod
     def factory(cls, app: Any, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]) -> KvorumCache:  # noqa: ARG003
         """Make the cache from an application's settings."""
+        has_url = args or kwargs.get("url") or config.get("CACHE_KVORUM_URL") or os.environ.get("KVORUM_URL")
+        if not has_url and (config.get("CACHE_REDIS_URL") or config.get("CACHE_REDIS_HOST")):
+            msg = "kvorum does not read the settings CACHE_REDIS_...: set CACHE_KVORUM_URL, as in kvorum://host/app"
+            raise ValueError(msg)
         settings = {"url": "CACHE_KVORUM_URL", "key_prefix": "CACHE_KEY_PREFIX", "threshold": "CACHE_THRESHOLD"}
         return cls(*args, **{name: config[key] for name, key in settings.items() if config.get(key)} | kwargs)
 

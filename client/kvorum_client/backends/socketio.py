@@ -39,6 +39,9 @@ class _Manager:
     def __init__(
         self, url: Source = None, channel: str = "socketio", *, bytes_per_minute: int = BYTES_PER_MINUTE, **options: Any
     ) -> None:
+        if "redis_options" in options:
+            msg = "remove redis_options: timeouts and logins are part of the URL, as in ?timeout=2&token_file=/path"
+            raise TypeError(msg)
         super().__init__(channel=channel, **options)  # type: ignore[call-arg]
         self._connection, self._inbox = Connection(url), Inbox(10_000, 60)
         self._arguments = channel, self._inbox, bytes_per_minute

@@ -19,7 +19,7 @@ from kvorum.cli.output import print_json, say_waiting
 from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
-from kvorum.observe._placement import describe_placement
+from kvorum.observe._placement import Placement, describe_placement
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
 
@@ -213,6 +213,12 @@ async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, lis
         await asyncio.sleep(PAUSE_S)
 
 
+async def _placement(asked: Asked, members: int) -> Placement:
+    if not (pages := await read_pages(await asked.find_nodes())) and members > 1:  # a single node has no HTTP port
+        typer.echo("no HTTP port answers, so the voters' placement is not checked; see --http-endpoints", err=True)
+    return status_pages.find_placement(pages)
+
+
 @command("check", cluster(timeout_option(15.0, "Seconds to wait for a leader, and then for reads and writes.")))
 async def check(
     target: Target,
@@ -236,7 +242,7 @@ async def check(
     reports = await check_cluster(asked, target.timeout)
     bad = [report for report in reports if report.problems]
     closed, flaws = await check_access(asked, target.timeout) if access else (None, [])
-    placement = status_pages.find_placement(await read_pages(await asked.find_nodes()))
+    placement = await _placement(asked, len(reports))
     if target.json:
         more: dict[str, object] = {"access": {"closed": closed, "problems": flaws}} if access else {}
         more |= {"placement": placement} if placement else {}

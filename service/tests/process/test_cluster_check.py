@@ -64,6 +64,13 @@ async def test_one_endpoint_finds_every_member(cluster):
     async with KvorumClient(cluster.endpoints) as client:
         assert await client.get_range(b"kvorum-check/", b"kvorum-check0") == []
 
+    assert "placement" not in shown.stderr
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        https = ",".join([f"127.0.0.1:{closed.getsockname()[1]}"] * 3)
+        blind = kvorum("check", "-e", ",".join(cluster.endpoints), "--http-endpoints", https)
+    assert (blind.returncode, "placement is not checked" in blind.stderr) == (0, True)
+
     everybody = [own, cluster.endpoints[0], cluster.endpoints[2]]
     status = kvorum("status", "-e", own, "-o", "json")
     assert status.returncode == 0
