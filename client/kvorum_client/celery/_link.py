@@ -43,6 +43,11 @@ def is_cold() -> bool:
     return worker_state.should_terminate is not None and worker_state.should_terminate is not False
 
 
+def worker_waits(outage: Outage, problem: KvorumError) -> bool:
+    """A worker also waits for a login or a grant: it would otherwise fail one task after another."""
+    return outage.waits_out(problem) or isinstance(problem, PermissionDeniedError)
+
+
 class Link:
     """One process's way to the keys of one application."""
 
@@ -79,7 +84,7 @@ class Link:
             try:
                 return await self.client.run(lambda tr: body(Store(self.space, tr)), **options)
             except KvorumError as problem:
-                if not wait or not (self.outage.waits_out(problem) or isinstance(problem, PermissionDeniedError)):
+                if not wait or not worker_waits(self.outage, problem):
                     raise
                 await sleep(self.outage.pause_s(problem))
 

@@ -20,7 +20,7 @@ from kombu.utils.encoding import bytes_to_str, ensure_bytes
 
 from kvorum_client._toolkit import Outage
 from kvorum_client.celery._chords import COUNT_MAX, Chord, sweep
-from kvorum_client.celery._link import is_cold
+from kvorum_client.celery._link import is_cold, worker_waits
 from kvorum_client.celery._results import follow, pause
 from kvorum_client.celery._urls import checked, database, shown
 from kvorum_client.database import Database, KvorumError, TooLargeError, Transaction
@@ -112,7 +112,7 @@ class Backend(KeyValueStoreBackend):
                     msg = f"the result is too large for kvorum: {problem}"
                     raise EncodeError(msg) from problem
                 except KvorumError as problem:
-                    if request is None or getattr(request, "is_eager", False) or not outage.waits_out(problem):
+                    if request is None or getattr(request, "is_eager", False) or not worker_waits(outage, problem):
                         raise error(str(problem)) from problem
                     _end_at_cold_shutdown()
                     Bridge(self._db).run(pause(outage, problem))

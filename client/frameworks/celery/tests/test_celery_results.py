@@ -13,7 +13,7 @@ from celery.app.task import Context
 from kombu.exceptions import EncodeError, OperationalError
 
 from kvorum.testing import wait_for
-from kvorum_client import HistoryGoneError, QuotaExceededError, Watch
+from kvorum_client import HistoryGoneError, PermissionDeniedError, QuotaExceededError, Watch
 from kvorum_client.celery._urls import database
 from kvorum_client.database import Database
 
@@ -287,9 +287,10 @@ def test_a_worker_and_get_wait_through_an_outage(url, cluster, make_site):
     assert site.notes("begin") == ["a", "['a']"]
 
 
-def test_a_full_store_is_an_outage(app, monkeypatch):
-    """A worker waits for room, and a caller gets an error."""
-    swap, refusals = Database.compare_and_set, [QuotaExceededError("full") for _ in range(3)]
+@pytest.mark.parametrize("refusal", [QuotaExceededError, PermissionDeniedError])
+def test_a_full_store_or_a_refused_login_is_an_outage(app, monkeypatch, refusal):
+    """A worker waits, and a caller gets an error."""
+    swap, refusals = Database.compare_and_set, [refusal("refused") for _ in range(3)]
 
     def refusing(*arguments, **options):
         if refusals:
@@ -297,7 +298,7 @@ def test_a_full_store_is_an_outage(app, monkeypatch):
         return swap(*arguments, **options)
 
     monkeypatch.setattr(Database, "compare_and_set", refusing)
-    with pytest.raises(exceptions.BackendStoreError, match="full"):
+    with pytest.raises(exceptions.BackendStoreError, match="refused"):
         app.backend.mark_as_done("t", 1)
     app.backend.mark_as_done("t", 2, Context(id="t"))
     assert app.AsyncResult("t").get(60) == 2
