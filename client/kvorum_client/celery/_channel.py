@@ -186,11 +186,7 @@ class Channel(virtual.Channel):
 
     def set_aside(self, tag: str, problem: Exception) -> None:
         """Keep a message that cannot be handled from coming again."""
-        log.error(
-            "cannot handle %s; see `kvorum queue dead QUEUE --celery`",
-            self.held.get(tag, "a broadcast"),
-            exc_info=problem,
-        )
+        log.error("cannot handle %s", self.held.get(tag, "a broadcast"), exc_info=problem)
         self._settle([tag], why=f"it cannot be handled: {problem!r}"[:200])
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:  # noqa: FBT001, FBT002

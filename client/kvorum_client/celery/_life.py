@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client import ConflictError, KvorumError, LeaseNotFoundError, WatchRange
 from kvorum_client.celery._keeper import Keeper
-from kvorum_client.celery._link import Link, log, workers
-from kvorum_client.celery._stored import PAGE, Store, parts
+from kvorum_client.celery._link import Link, log, log_dead_letters, workers
+from kvorum_client.celery._stored import PAGE, Entry, Store, parts
 from kvorum_client.toolkit import LEASE_TTL
 from kvorum_idl._clock import monotonic, wall
 
@@ -70,8 +70,8 @@ class Life:
 
     async def begin_anew(self) -> None:
         """Return what is stored as held, and take a new id."""
-        while self._queues is not None and await self.link.transact(partial(_bury, self.id, own=True)):
-            pass
+        if self._queues is not None:
+            await self._return_held(self.id, own=True)
         self.id, self._queues = uuid.uuid4().hex, None
 
     def _lose(self, lease: int) -> None:
@@ -133,8 +133,13 @@ class Life:
         if dead:
             await asyncio.sleep(random.uniform(0.2, 0.6))  # it may take a new lease; and one survivor is enough
         for name in dead:
-            while await self.link.transact(partial(_bury, name, own=False), attempts=1):
-                pass
+            await self._return_held(name, own=False, attempts=1)
+
+    async def _return_held(self, name: str, *, own: bool, **options: Any) -> None:
+        while True:
+            log_dead_letters(backs := await self.link.transact(partial(_bury, name, own=own), **options))
+            if len(backs) < PAGE:
+                return
 
     async def leave(self) -> None:
         """Return what this consumer holds. What an outage prevents, the end of the lease does."""
@@ -148,12 +153,12 @@ class Life:
             self._tend_keeper()
 
 
-async def _bury(name: str, store: Store, *, own: bool) -> bool:
-    """Return a page of a consumer's messages; True if there may be more. A countdown that waits has killed nobody."""
+async def _bury(name: str, store: Store, *, own: bool) -> list[Entry]:
+    """Give back a page of a consumer's messages, and return their entries. A countdown that waits has killed nobody."""
     keys = [store.space.pack(("consumer", name)), store.space.pack(("consumer", name, "alive"))]
     state, alive = await store.tr.get_many(keys)
     if not own and (state is None or alive is not None):
-        return False
+        return []
     held = await store.entries(*store.space.range(("held", name)))
     backs = [each._replace(deaths=each.deaths + (not own and each.eta <= wall()), redelivered=True) for each in held]
     store.settle([*zip(held, backs, strict=True)], name)
@@ -162,4 +167,4 @@ async def _bury(name: str, store: Store, *, own: bool) -> bool:
     else:
         store.tr.delete(keys[0])
         store.tr.delete(keys[1])
-    return len(held) == PAGE
+    return backs

@@ -6,6 +6,7 @@ import asyncio
 import functools
 import logging
 import os
+import shlex
 import traceback
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -18,13 +19,13 @@ from kombu.exceptions import OperationalError
 from kvorum_client import InvalidRequestError, KvorumError, PermissionDeniedError
 from kvorum_client._toolkit import Outage
 from kvorum_client.celery import _urls
-from kvorum_client.celery._stored import Store
+from kvorum_client.celery._stored import Entry, Store
 from kvorum_client.database import Database, Subspace
 from kvorum_client.toolkit import Bridge, sleep
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine, Iterable
 
 T = TypeVar("T")
 log: Final = logging.getLogger("kvorum")
@@ -95,6 +96,14 @@ class Link:
             return background(work)
 
         return functools.partial(self.soon, self.bridge.call(begun()).cancel)
+
+
+def log_dead_letters(given_back: Iterable[Entry | None]) -> None:
+    """Called after the commit, so that each is logged once."""
+    for each in given_back:
+        if each and each.cause:
+            text = "set aside the message %s[%s]: %s. List it with `kvorum queue dead %s --celery --url URL`"
+            log.error(text, each.task, each.task_id, each.cause, shlex.quote(each.place[0]))
 
 
 def _sends_successors() -> bool:

@@ -14,7 +14,7 @@ from kombu.exceptions import OperationalError
 
 from kvorum_client import ClientClosedError, ConflictError, KvorumError, LeaseNotFoundError
 from kvorum_client.celery._life import Life
-from kvorum_client.celery._link import Link, background, is_cold, workers
+from kvorum_client.celery._link import Link, background, is_cold, log_dead_letters, workers
 from kvorum_client.celery._stored import LEASE_S, PAGE, Entry, Store
 
 if TYPE_CHECKING:
@@ -279,6 +279,7 @@ class Pump:
         return [self.link.space.pack(("body", entry.id)) for _, entry in commit.taken]
 
     def _hand_out(self, commit: _Commit, bodies: list[Any], asked: Line | None) -> list[tuple[str, bytes | None]]:
+        log_dead_letters(back for _, back in self.settled[: commit.settled])
         del self.settled[: commit.settled]
         found = []
         for (line, entry), body in zip(commit.taken, bodies, strict=True):

@@ -48,6 +48,11 @@ class Entry(NamedTuple):
         """Whether the place has no versionstamp yet, and gets that of the commit."""
         return len(self.place) == 2
 
+    @property
+    def cause(self) -> str:
+        """Why the message is set aside when it is given back. Empty if it may wait."""
+        return self.why or (f"{self.deaths} workers died while they held it" if self.deaths >= DEATHS_MAX else "")
+
     def value(self) -> bytes:
         """All but the place, which is in the key."""
         return json.dumps(self[1:], separators=(",", ":")).encode()
@@ -107,10 +112,10 @@ class Store:
         self.give_back([entry])
 
     def give_back(self, entries: list[Entry]) -> None:
-        """Let messages wait in their places. Those with a ``why`` or with `DEATHS_MAX` are set aside."""
+        """Let messages wait in their places. Those with a ``cause`` are set aside."""
         waiting = []
         for each in entries:
-            why = each.why or (f"{each.deaths} workers died while they held it" if each.deaths >= DEATHS_MAX else "")
+            why = each.cause
             entry = each._replace(why=why, at=wall()) if why else each
             key = self.key(entry, "aside" if why else "waiting")
             if entry.goes_last:

@@ -265,7 +265,7 @@ def test_busy_consumers_share_a_backlog(connect):
     assert (sorted(seen), counts(connect())) == ([*range(120)], (0, 0, 0))
 
 
-def test_a_killer_is_set_aside_without_its_neighbours(connect, monkeypatch):
+def test_a_killer_is_set_aside_without_its_neighbours(connect, monkeypatch, caplog):
     """Each consumer dies with all that it may hold. An operator can return the message."""
     monkeypatch.setattr(_line.random, "uniform", lambda *_: 0)
     operator = connect()
@@ -282,6 +282,8 @@ def test_a_killer_is_set_aside_without_its_neighbours(connect, monkeypatch):
     assert counts(operator) == (2, 0, 1)
     [entry] = stored(operator, Store.aside, "q")
     assert (entry.task, entry.why) == ("jobs.it", "5 workers died while they held it")
+    until(lambda: "kvorum queue dead q --celery" in caplog.text, "line in the log")
+    assert caplog.text.count(f"jobs.it[]: {entry.why}") == 1
     assert [stored(operator, Store.release, entry, drop=False) for _ in range(2)] == [True, False]
     assert [each.payload for each in iter(partial(take, operator), None)] == ["countdown", "killer", "neighbour"]
 
@@ -414,7 +416,7 @@ def test_watches_go_on_after_their_history_is_gone(connect, url, monkeypatch):
     until(lambda: connection.Producer(exchange=exchange).publish("b") or listen(connection) or got[1:], "broadcast")
 
 
-def test_an_unreadable_message_costs_only_itself(connect, url):
+def test_an_unreadable_message_costs_only_itself(connect, url, caplog):
     """A damaged body, a missing one and a damaged entry are set aside, and can be dropped."""
     connection, db = connect(), _urls.database(url)
     send(connection, "q", *range(4))
@@ -424,6 +426,7 @@ def test_an_unreadable_message_costs_only_itself(connect, url):
     db.set(entries[2][0], b"\xff")
     assert drain(connection, consume(connection, "q"), 1) == [3]
     assert counts(connection) == (0, 1, 3)
+    assert caplog.text.count("kvorum queue dead q --celery") == 3
     assert all(stored(connection, Store.release, each, drop=True) for each in stored(connection, Store.aside, "q"))
     assert counts(connection) == (0, 1, 0)
 
