@@ -147,6 +147,22 @@ def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site, p
     assert site.notes("begin") == ["next"]
 
 
+def test_a_message_that_celery_refuses_is_logged_and_dropped(site):
+    """As on Redis. It costs only itself."""
+    refused = {
+        "Can't decode message body": ("{", "jobs.add", "application/json"),
+        "unregistered task": ("[[], {}, {}]", "jobs.unknown", "application/json"),
+        "Refusing to deserialize": ("x", "jobs.add", "application/x-python-serialize"),
+    }
+    with site.app.connection() as connection:
+        for body, task, kind in refused.values():
+            connection.Producer().publish(body, "celery", content_type=kind, headers={"task": task, "id": task})
+    worker = site.worker()
+    assert site.task("add", 1, 2).delay().get(60) == 3
+    site.until(lambda: survey(site) == (0, 0, 0))
+    assert [line for line in refused if line not in worker.text] == []
+
+
 def test_a_thawed_worker_drops_what_waits_for_a_thread(url, make_site):
     """Celery cannot take it out of that pool."""
     site = make_site(url, broker_transport_options={"lease": 2})
