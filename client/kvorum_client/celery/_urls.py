@@ -20,12 +20,12 @@ SUBSPACE: Final = "kvorum.celery"
 _ONE_URL: Final = "give Celery one URL of kvorum, with commas between its hosts and no ';': kvorum://host1,host2/app"
 
 
-def checked(url: str | None) -> str:
+def checked(url: str | None, **tls_settings: object) -> str:
     """
     The URL for `kvorum.connect`; None is the URL in KVORUM_URL. Opens nothing, but fixes what relative paths mean.
 
     Raises:
-        ValueError: The URL cannot be understood.
+        ValueError: The URL cannot be understood, or lacks the TLS that one of Celery's ``tls_settings`` asks for.
     """
     url = re.sub(r"^kvorums?\+", "", url or os.environ.get("KVORUM_URL", ""))
     if ";" in url:
@@ -33,6 +33,10 @@ def checked(url: str | None) -> str:
     if url.startswith("file:") and not re.search(r"[?&](own|exclusive)=", url):
         url += "&own=false" if "?" in url else "?own=false"  # a busy task would hold up all the other processes
     _connection(url)
+    for name, value in tls_settings.items():
+        if value and url.lower().startswith("kvorum://"):
+            msg = f"{name} asks for TLS, but kvorum:// has none: write kvorums://, or remove {name}"
+            raise ValueError(msg)
     return url
 
 
@@ -40,7 +44,7 @@ def broker_url(client: Any) -> str:
     """The checked URL of a kombu connection."""
     if client.alt:  # kombu would try these in turn, without their paths
         raise ValueError(_ONE_URL)
-    return checked(client.hostname)
+    return checked(client.hostname, broker_use_ssl=client.ssl)
 
 
 def database(url: str | None) -> Database:

@@ -81,7 +81,8 @@ class Backend(KeyValueStoreBackend):
     mark_as_revoked = _ends_task(KeyValueStoreBackend.mark_as_revoked)
 
     def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
-        super().__init__(app=app, url=checked(url), **options)
+        url = checked(url, redis_backend_use_ssl=app.conf.get("redis_backend_use_ssl"))
+        super().__init__(app=app, url=url, **options)
         self._ttl, self._failure_ttl = self._ttl_of(None), self._ttl_of(app.conf.get("result_failure_expires"))
         self.chord_ttl = self._ttl_of(app.conf.get("result_chord_expires"), _CHORD_S_MIN)
         self._unready: dict[Any, bytes] = {}  # the latest state, if another will follow: knowing it spares two requests

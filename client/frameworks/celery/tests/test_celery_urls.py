@@ -101,6 +101,20 @@ def test_url_in_the_manner_of_redis_gets_advice_and_shows_no_token(node, url, ad
     assert SECRET not in f"{of_broker.value} {of_backend.value} {app.connection()!r} {maybe_sanitize_url(url)}"
 
 
+@pytest.mark.parametrize("setting", ["broker_use_ssl", "redis_backend_use_ssl"])
+def test_leftover_setting_for_tls_is_refused_beside_a_url_without_tls(setting):
+    """Nothing connects."""
+
+    def urls(url):
+        app = application(url)
+        app.conf[setting] = {"ssl_cert_reqs": 2}
+        return {_urls.broker_url(app.connection_for_write()), app.backend.url}
+
+    assert urls("kvorums://127.0.0.1:1/app") == {"kvorums://127.0.0.1:1/app"}
+    with pytest.raises(ValueError, match=f"write kvorums://, or remove {setting}"):
+        urls("kvorum://127.0.0.1:1/app")
+
+
 def test_worker_with_a_wrong_url_ends_and_says_why(node, make_site):
     """It does not wait for a broker."""
     worker = make_site(f"{node.url}?token={SECRET}", result_backend=None).worker(wait=False)
