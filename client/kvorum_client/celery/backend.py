@@ -18,9 +18,10 @@ from celery.worker import state as worker_state
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.encoding import bytes_to_str, ensure_bytes
 
+from kvorum_client import PermissionDeniedError
 from kvorum_client._toolkit import Outage
 from kvorum_client.celery._chords import COUNT_MAX, Chord, sweep
-from kvorum_client.celery._link import is_cold, worker_waits
+from kvorum_client.celery._link import is_cold, worker_waits, workers
 from kvorum_client.celery._results import follow, pause
 from kvorum_client.celery._urls import checked, database, shown
 from kvorum_client.database import Database, KvorumError, TooLargeError, Transaction
@@ -254,6 +255,18 @@ class Backend(KeyValueStoreBackend):
             if on_interval is not None:
                 on_interval()
         yield from ((group.id, group.results) for group in nested.values())
+
+
+def check_logins() -> None:
+    """Raise KvorumError if a worker may not store results. It must take no task, because Celery acks before it runs."""
+    for each in [worker.app.backend for worker in workers() if isinstance(worker.app.backend, Backend)]:
+        try:
+            each._db.delete(("result", ""))  # no task has this key, and a full store allows a delete
+        except PermissionDeniedError as problem:
+            msg = f"result_backend is refused: {problem}"
+            raise KvorumError(msg) from problem
+        except KvorumError:
+            pass  # tasks wait through an outage
 
 
 @signals.worker_ready.connect  # type: ignore[untyped-decorator]

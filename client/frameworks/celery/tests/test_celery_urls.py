@@ -193,6 +193,19 @@ def test_url_of_the_chart_works_and_shows_no_token(closed, make_site, tmp_path):
     assert token not in told + worker.text
 
 
+def test_worker_takes_no_task_until_the_result_back_end_accepts_its_login(closed, url, make_site, tmp_path):
+    """The broker accepts it from the start."""
+    results, token = closed
+    (file := tmp_path / "token").write_text(SECRET)
+    site = make_site(url, result_backend=f"{results}&token_file={quote(str(file))}", task_track_started=True)
+    site.task("mark", "a").delay()
+    worker = site.worker(wait=False)
+    site.until(lambda: "result_backend is refused: UNAUTHENTICATED" in worker.text or site.notes("ready"))
+    assert not site.notes("ready")
+    file.write_text(token)
+    site.until(lambda: site.notes("begin") == ["a"])
+
+
 def test_several_hosts_with_ports_work_in_the_settings_of_django(node, make_site):
     """Under the names that ``namespace="CELERY"`` reads. Both hosts are the one node."""
     url = f"kvorum://{node.endpoints[0]},localhost:{node.nodes[0].port}/several"
