@@ -11,6 +11,7 @@ from django.core.cache import cache
 from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
+from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache, LockError, SessionStore
 
 BACKEND = "kvorum_client.backends.django.KvorumCache"
@@ -24,7 +25,7 @@ def configured(**settings):
 
 @pytest.fixture(autouse=True)
 def _cache():
-    with configured():
+    with in_memory(), configured():
         yield
 
 
