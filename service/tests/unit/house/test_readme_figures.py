@@ -25,6 +25,9 @@ def test_readme_has_the_current_figures_of_speed():
     killed, frozen = rows("performance.md", "is killed")
     ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
+    celery_rate, celery_time = (
+        row[3].split()[0] for row in rows("performance.md", "tasks a second, from a backlog")[:2]
+    )
 
     assert not missing_in_readme(
         f"sustain {peak[1]} writes a second, {ratio} times",
@@ -36,6 +39,7 @@ def test_readme_has_the_current_figures_of_speed():
         f"are {frozen[1]} with kvorum and {frozen[3]} with etcd",
         f"runs {rates} times as many tasks",
         f"takes {latencies} times as long",
+        f"has {celery_rate} of the rate, and a single task takes {celery_time} times as long",
     )
 
 
