@@ -63,11 +63,11 @@ def reader(
         f"start, seqid, head = {source.unpack(f'{len(start)}s4s3s')}",
         f"if start != {start!r} or head != {_head(_STRUCT, field_id)!r}: return None",
         f"at += {len(start) + 7}",
-        *source.struct(content, "made", stops=2),
+        *source.struct(content, "made", b"\0\0"),
         "return at, seqid, made",
     ]
     text = ["def read(data, at, items_max=1):", " try:", *_indented(_indented(lines)), " except errors: return None"]
-    scope: dict[str, Any] = {**(names or {}), **source.names, "errors": (struct.error, IndexError, UnicodeDecodeError)}
+    scope: dict[str, Any] = {**(names or {}), **source.names, "errors": (struct.error, UnicodeDecodeError)}
     exec(compile("\n".join(text), f"<reader of {method}>", "exec"), scope)  # noqa: S102 - made of the IDL alone
     made: Reader = scope["read"]
     return made
@@ -101,7 +101,7 @@ class _Source:
         self.names[name] = struct.Struct(">" + layout).unpack_from
         return f"{name}(data, at)"
 
-    def struct(self, kind: Any, target: str, stops: int = 1) -> Iterator[str]:
+    def struct(self, kind: Any, target: str, end: bytes = b"\0") -> Iterator[str]:
         defaults = dict(kind.default_spec)
         variables = {name: f"{target}_{name}" for name in defaults}
         appended = "False"
@@ -120,8 +120,8 @@ class _Source:
                 yield from _indented([*self._value(field_type, inner, variable, b"", 3), "head = data[at:at + 3]"])
                 yield f"else: {variable} = {b'' if self._raw and field_type == _STRING else defaults[name]!r}"
             peeked = not required
-        yield f"if {' or '.join(('data[at]', 'data[at + 1]')[:stops])}: return None"
-        yield f"at += {stops}"
+        yield f"if data[at:at + {len(end)}] != {end!r}: return None"
+        yield f"at += {len(end)}"
         yield f"{target} = {self._made(kind).format(appended=appended, **variables)}"
 
     def _made(self, kind: Any) -> str:
