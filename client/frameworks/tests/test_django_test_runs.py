@@ -11,7 +11,7 @@ import kvorum
 SITE = {
     "settings.py": """
 import os
-SECRET_KEY, TEST_RUNNER = "x", "kvorum_client.tasks.django.runner." + os.environ["RUNNER"]
+SECRET_KEY, TEST_RUNNER = "x", os.environ["RUNNER"]
 INSTALLED_APPS = ["django.contrib.contenttypes", "django.contrib.auth", "kvorum_client.tasks.django", "news"]
 DATABASES = {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}
 CACHES = {"default": {"BACKEND": "kvorum_client.backends.django.KvorumCache"}}
@@ -145,9 +145,9 @@ def site(tmp_path):
 @pytest.mark.parametrize(
     ("runner", "arguments", "count"),
     [
-        ("IsolatedRunner", ["news.test_isolated", "--parallel=2"], 4),
-        ("EagerRunner", [], 14),
-        ("EagerRunner", ["news.test_eager", "--parallel=2"], 10),
+        ("kvorum_client.tasks.django.runner.IsolatedRunner", ["news.test_isolated", "--parallel=2"], 4),
+        ("kvorum_client.tasks.django.runner.EagerRunner", [], 14),
+        ("kvorum_client.tasks.django.runner.EagerRunner", ["news.test_eager", "--parallel=2"], 10),
     ],
 )
 def test_a_run_passes_and_reaches_nothing_real(site, runner, arguments, count):
@@ -165,4 +165,4 @@ def test_the_same_under_pytest_django(site):
 
 def test_another_command_uses_the_real_database(site):
     """Whatever ``TEST_RUNNER`` says."""
-    assert len(site("EagerRunner", "django", "check")[1]) > 1
+    assert len(site("kvorum_client.tasks.django.runner.EagerRunner", "django", "check")[1]) > 1

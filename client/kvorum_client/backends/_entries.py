@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client._toolkit import Inspector
 from kvorum_client.backends._ledger import Ledger, note
-from kvorum_client.backends.values import VALUE_BYTES_MAX, Head, Name, Values, batches
+from kvorum_client.backends.values import VALUE_BYTES_MAX, Head, Name, Values, _batches
 from kvorum_client.database import KvorumError, QuotaExceededError, TooLargeError
 from kvorum_client.toolkit import on_loop
 from kvorum_idl._clock import monotonic, wall
@@ -98,7 +98,7 @@ class Entries:
             return set()
         dropped = {key for key, value in values.items() if not (is_kept or self._may_hold(key, value))}
         await self._drop([*dropped])
-        for batch in batches({key: values[key] for key in values if key not in dropped}):
+        for batch in _batches({key: values[key] for key in values if key not in dropped}):
             dropped.update(() if await self.write(batch, until, is_kept=is_kept) else batch)
         return dropped
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client.backends.values import ttl_until
+from kvorum_client.backends.values import _ttl_until
 from kvorum_client.database import Versionstamp
 from kvorum_client.tuples import pack, unpack
 from kvorum_idl._clock import wall
@@ -38,7 +38,7 @@ class Row(NamedTuple):
 
 def note(book: AsyncTransaction, name: str | bytes, size: int, until: float, *, is_spared: bool = False) -> None:
     """Append a row. Its deadline is rounded by a sixteenth of the timeout at most, so that there are few totals."""
-    ttl = ttl_until(until)
+    ttl = _ttl_until(until)
     rounded = math.inf if ttl is None else until - until % 2.0 ** math.floor(math.log2(ttl / 16))
     book.set_versionstamped_key("log", pack((name, size, until, rounded, is_spared)), ttl=ttl)
 
@@ -103,7 +103,7 @@ class Ledger:
                 self._book.delete(("log", former.stamp))
             if row.size and row.until > wall():
                 self._count(latest.setdefault(row.name, row), 1)
-                self._book.set(("entry", row.name), pack(row), ttl=ttl_until(row.until))
+                self._book.set(("entry", row.name), pack(row), ttl=_ttl_until(row.until))
             else:
                 self._book.delete_many([("log", row.stamp), ("entry", row.name)])
             self._counted, self._newer = row.stamp, self._newer + row.size

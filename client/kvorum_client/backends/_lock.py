@@ -8,7 +8,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
-from kvorum_client.backends.values import ttl_until
+from kvorum_client.backends.values import _ttl_until
 from kvorum_idl._clock import monotonic, wall
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ class CacheLock:
         wait = _given(blocking_timeout, self.blocking_timeout, math.inf)
         end = monotonic() + (wait if _given(blocking, self.blocking) else -1)
         token = token.encode() if isinstance(token, str) else token or secrets.token_hex().encode()
-        while not self.db.set_if_absent(self.name, token, ttl=ttl_until(wall() + (self.timeout or math.inf))):
+        while not self.db.set_if_absent(self.name, token, ttl=_ttl_until(wall() + (self.timeout or math.inf))):
             if monotonic() + sleep > end:
                 return False
             time.sleep(sleep)
@@ -57,7 +57,7 @@ class CacheLock:
     def _replace(self, ttl: float | None) -> bool:
         """Give the lock another TTL, or with None release it."""
         token = getattr(self.local, "token", None)
-        value, ttl = (None, None) if ttl is None else (token, ttl_until(wall() + ttl))
+        value, ttl = (None, None) if ttl is None else (token, _ttl_until(wall() + ttl))
         if token is None or not self.db.compare_and_set(self.name, token, value, ttl=ttl):
             msg = f"the lock {self.name!r} is not held here: it was not acquired, or has timed out"
             raise LockError(msg)

@@ -83,13 +83,13 @@ def _head(stored: bytes | None) -> Head | None:
     return Head(is_split, until, stored[_HEAD.size :]) if until > wall() else None
 
 
-def ttl_until(until: float) -> float | None:
+def _ttl_until(until: float) -> float | None:
     """The TTL of a key that ends then."""
     left = until - wall()
     return None if left > TTL_MAX_S else max(left, TTL_MIN_S)
 
 
-def batches(values: Mapping[Name, bytes]) -> Iterator[dict[Name, bytes]]:
+def _batches(values: Mapping[Name, bytes]) -> Iterator[dict[Name, bytes]]:
     """Parts that each fit into a commit."""
     batch: dict[Name, bytes] = {}
     size = 0
@@ -179,7 +179,7 @@ class Values:
 
     async def set_many(self, values: Mapping[Name, bytes], until: float = math.inf) -> None:
         """Write any number of values, in as many commits as that takes."""
-        for batch in batches(values):
+        for batch in _batches(values):
             await self.write(batch, until)
 
     async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
@@ -240,7 +240,7 @@ class Values:
         """Write heads, and have their chunks end with them."""
         await self._drop_chunks(tr, [*heads], but={head.body for head in heads.values() if head.is_split})
         for key, head in heads.items():
-            ttl = ttl_until(head.until)
+            ttl = _ttl_until(head.until)
             tr.set(("value", *key), _HEAD.pack(head.is_split, head.until) + head.body, ttl=ttl)
             if not head.is_split:
                 continue

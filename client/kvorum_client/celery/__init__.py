@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any
 from kvorum_client.backends.extras import extra
 
 if TYPE_CHECKING:
-    from kvorum_client.celery.backend import Backend
-    from kvorum_client.celery.transport import Transport
+    from kvorum_client.celery._backend import Backend
+    from kvorum_client.celery._transport import Transport
 
 __all__ = ["Backend", "Transport"]
 
@@ -23,4 +23,4 @@ def __getattr__(name: str) -> Any:
         msg = f"module {__name__!r} has no attribute {name!r}"
         raise AttributeError(msg)
     with extra("celery"):
-        return getattr(import_module(f"{__name__}.{name.lower()}"), name)
+        return getattr(import_module(f"{__name__}._{name.lower()}"), name)

@@ -12,7 +12,7 @@ from celery.app.task import Context
 from celery.exceptions import ChordError
 from kombu.exceptions import OperationalError
 
-from kvorum_client.celery import _chords, backend
+from kvorum_client.celery import _backend, _chords
 from kvorum_client.celery._urls import database
 
 
@@ -146,7 +146,7 @@ def crashes(work, step):
     lines = set()
 
     def trace(frame, event, _):
-        if frame.f_code.co_filename not in {_chords.__file__, backend.__file__}:
+        if frame.f_code.co_filename not in {_chords.__file__, _backend.__file__}:
             return None
         if event == "line" and frame.f_code.co_name in {"_write", "count", "on_chord_part_return", "fire", "_send"}:
             lines.add((frame.f_code, frame.f_lineno))

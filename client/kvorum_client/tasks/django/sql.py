@@ -86,7 +86,7 @@ class OnCommit:
                 self._action()
 
 
-def commit_in_test(*, unfinished: bool) -> None:
+def _commit_in_test(*, unfinished: bool) -> None:
     """Do what waits for a commit that a ``TestCase`` never makes; if not ``unfinished``, only outside other blocks."""
     for each in connections.all(initialized_only=True):
         if unfinished or (each.atomic_blocks and all(map(_of_test, each.atomic_blocks)) and not each.needs_rollback):
@@ -100,7 +100,7 @@ def _committing(leave: Callable[..., None]) -> Callable[..., None]:
 
     def leave_and_commit(*arguments: Any) -> None:
         leave(*arguments)
-        commit_in_test(unfinished=False)
+        _commit_in_test(unfinished=False)
 
     return leave_and_commit
 

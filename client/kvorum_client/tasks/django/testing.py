@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client.backends.connection import in_memory
 from kvorum_client.tasks.django.site import site_tasks
-from kvorum_client.tasks.django.sql import commit_in_test
+from kvorum_client.tasks.django.sql import _commit_in_test
 from kvorum_client.tasks.eager import ATTEMPTS_MAX, EagerWorker
 
 if TYPE_CHECKING:
@@ -43,7 +43,7 @@ class TasksMixin(_Base):
         """
         worker, app, seen = EagerWorker(), site_tasks(alias), list["JobInfo"]()
         while True:
-            commit_in_test(unfinished=True)
+            _commit_in_test(unfinished=True)
             if not (more := worker.run(app, delayed=delayed, most=most - len(seen))):
                 return seen
             seen += more

@@ -13,7 +13,7 @@ from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.transport import virtual
 
 from kvorum_client import KvorumError, QuotaExceededError
-from kvorum_client.celery import _requests, _urls, backend
+from kvorum_client.celery import _backend, _requests, _urls
 from kvorum_client.celery._channel import Channel
 from kvorum_client.celery._inbox import Inbox
 from kvorum_client.celery._link import Link, link_to, workers
@@ -80,7 +80,7 @@ class Transport(virtual.Transport):
         try:
             if not wait:
                 link.bridge.run(_mark_format(link))
-                backend.check_logins()
+                _backend.check_logins()
             elif not link.has_answered:
                 link.call(Store.check_format)
         except KvorumError as problem:

@@ -1,5 +1,5 @@
 """Celery's result back end."""
-# ruff: noqa: D102, FBT001, FBT002, SLF001 - Celery documents these methods, and its back ends use its private names
+# ruff: noqa: FBT001, FBT002, SLF001 - Celery documents these methods, and its back ends use its private names
 
 from __future__ import annotations
 
@@ -261,7 +261,7 @@ def check_logins() -> None:
     """Raise KvorumError if a worker may not store results. It must take no task, because Celery acks before it runs."""
     for each in [worker.app.backend for worker in workers() if isinstance(worker.app.backend, Backend)]:
         try:
-            each._db.delete(("result", ""))  # no task has this key, and a full store allows a delete
+            database(each.url).delete(("result", ""))  # no task has this key, and a full store allows a delete
         except PermissionDeniedError as problem:
             msg = f"result_backend is refused: {problem}"
             raise KvorumError(msg) from problem
