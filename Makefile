@@ -54,16 +54,8 @@ test-rest: $(READY) ## run the tests that make test leaves out
 test-all: $(READY) ## run all tests
 	@$(PYTEST) $(TESTS)
 
-release-check: ## run CI, and then the checks that are too long for CI
-	@.ci/run
-	@$(MAKE) --no-print-directory prices
-	@$(MAKE) --no-print-directory celery-suite
-	@source .ci/tools && $(MAKE) --no-print-directory website
-	@$(MAKE) --no-print-directory raftos quick VENV=build/newest PYTHON=$(NEWEST)
-	@source .ci/tools && $(MAKE) --no-print-directory oldest-rest crash teeth abuse
-	@$(MAKE) --no-print-directory sim SIM_SEEDS=2000
-	@$(MAKE) --no-print-directory sim ALGORITHM=paxos
-	@source .ci/tools && .ci/e2e
+release-check: ## run CI and the checks that are too long for CI; PARTS=--list
+	@.ci/release $(PARTS)
 
 # RUN is all, user, shell, container, or conditions with commas between them. CORE is the core for one-core.
 RUN ?= all
