@@ -122,12 +122,13 @@ celery-suite: $(CELERY)/source/.ready ## run Celery's own integration tests on k
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks/celery ../bin/pytest -p celery_suite -p celery.contrib.pytest -p no:asyncio -p no:randomly --numprocesses=$(SHARDS) --dist=worksteal -o xfail_strict=false -rfE --tb=short --disable-warnings $(CELERY_SUITE) $(TESTS)
 
 # Only Celery's source package has its tests. Many skip themselves unless the back end is Redis, where they keep notes.
-# Two give the worker only 10 ms to write its log.
+# Two give the worker only 10 ms to write its log, and test_scheduled gives it no time to take a task.
 $(CELERY)/source/.ready: $(CELERY_LOCK) | install-celery
 	@rm -rf $(@D)
 	@$(CELERY)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary celery --dest $(@D) $$(grep '^celery==' $(CELERY_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards --no-wildcards-match-slash '*/t' '*/pyproject.toml'
 	@sed -i -E 's/if not manager.app.conf.result_backend.startswith\(\(?.redis.*:/if False:/; s/sleep\(\.01\)/sleep(2)/' $(@D)/t/integration/test_*.py
+	@sed -i 's/ret = inspect.scheduled()/sleep(1); &/' $(@D)/t/integration/test_inspect.py
 	@touch $@
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
