@@ -143,7 +143,8 @@ OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surfa
 # The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
-OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands)'
+# The third collects the browser's tests, and this environment has no Playwright.
+OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or two_suites_are_the_whole)'
 
 install-oldest:
 	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(OLDEST) LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
