@@ -15,6 +15,7 @@ from typing import Any
 
 import pytest
 import redis
+from celery.worker import state
 
 from kvorum.testing import LocalCluster, Process, find_free_ports, wait_for
 
@@ -66,13 +67,15 @@ def _start_redis(directory: Path, servers: contextlib.ExitStack) -> str:
 
 
 @pytest.fixture(autouse=True)
-def _worker(celery_session_worker: Any, request: pytest.FixtureRequest) -> Iterator[None]:
-    """Some tests count on an earlier test to have started the worker. In Celery 5.3, one leaves the worker busy."""
+def _worker(celery_session_worker: Any) -> Iterator[None]:
+    """Some tests count on an earlier test to have started the worker. Others leave tasks behind for the next test."""
     yield
-    if request.node.name == "test_revoked_by_headers_complex_canvas":
-        inspect = celery_session_worker.app.control.inspect(timeout=60, limit=1)
-        while any(inspect.reserved().values()) or any(inspect.active().values()):
-            time.sleep(1)
+    with celery_session_worker.app.connection() as connection:
+        idle = 0
+        while idle < 2:  # a message on its way to the worker is in neither place
+            time.sleep(0.1)
+            waiting = connection.default_channel.queue_declare("celery").message_count
+            idle = 0 if waiting or state.reserved_requests or state.active_requests else idle + 1
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
