@@ -22,6 +22,7 @@ def test_readme_has_the_current_figures_of_speed():
     peak, *_ = rows("performance.md", "writes a second |")
     ratio, spread = peak[3].removesuffix(")").split(" (")
     _, p99, cpu, _ = rows("performance.md", "median |")
+    _, cache, sockets = (row[3].split()[0] for row in rows("performance.md", "writes a second to a full cache"))
     killed, frozen = rows("performance.md", "is killed")
     ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
@@ -32,14 +33,16 @@ def test_readme_has_the_current_figures_of_speed():
     assert not missing_in_readme(
         f"sustain {peak[1]} writes a second, {ratio} times",
         f"({spread} in three rounds)",
-        f"p99 is {p99[1]} and etcd's is {p99[2]}",
-        f"needs {cpu[3]} of etcd's CPU time",
+        f"p99 is {p99[1]} and etcd's is {p99[2]} ({p99[3].partition('(')[2].removesuffix(')')} of",
+        f"needs {cpu[3].split()[0]} of etcd's CPU time",
         f"pauses for {killed[1]} in the median",
         f"it pauses for {killed[3]}",
         f"are {frozen[1]} with kvorum and {frozen[3]} with etcd",
         f"runs {rates} times as many tasks",
         f"takes {latencies} times as long",
         f"has {celery_rate} of the rate, and a single task takes {celery_time} times as long",
+        f"writes at {cache} of the rate of django-redis",
+        f"websockets in {sockets} of the time",
     )
 
 
