@@ -77,7 +77,8 @@ BUGS: Final = (
                 ("self._propose()", "self.proposed = self._propose()"),
             ),
         ),
-        kinds=("slow syncs",),
+        tests=("unit/consensus/test_time_and_faults.py",),
+        reason="In most histories all keys with a TTL run out during the slow syncs, so their clock stops.",
     ),
     Bug(
         "read from before its watch",

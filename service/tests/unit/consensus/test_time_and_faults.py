@@ -76,6 +76,19 @@ def test_lease_whose_end_waits_for_the_disk_is_not_renewed():
     assert renewal.refusal.code == ErrorCode.LEASE_NOT_FOUND
 
 
+def test_lease_ends_while_writes_to_a_slow_disk_keep_moving_the_clock():
+    """A sync outlasts a step of the keys' clock, so an entry that moves that clock is always on its way."""
+    node = Node()
+    node.bind(b"k", ttl_ms=HOUR_MS)
+    lease = node.write(GrantLease(2000))
+    node.disk.sync_delay_s = 0.75
+    for _ in range(60):
+        node.subject.proposals.propose(encode_operation(put(b"traffic")), Waiter(), node.loop.now, 1e9)
+        node.run(0.1)
+
+    assert lease not in node.state.lifetimes.leases
+
+
 def test_leader_whose_every_turn_is_slow_serves_while_keys_keep_running_out():
     """Each turn looks like a pause, in which more keys have become due."""
     node = Node()
