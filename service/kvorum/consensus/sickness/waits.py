@@ -172,8 +172,11 @@ class Meter:
         return passed_s - max(0.0, late_s - TICK_S)
 
     def _has_slow_links(self, now: float) -> bool:
-        """A round trip also waits for the own loop, more than once."""
-        return self._links_s > FLOOR_S and self._links_s > 4 * self._loop.figure(now)
+        """A round trip also waits for the own loop, more than once. That loop may only just have become slow."""
+        if self._links_s <= FLOOR_S:
+            return False
+        lately_s = self._loop.figure(now, LOST_S) * WINDOW_S / LOST_S
+        return self._links_s > 4 * max(self._loop.figure(now), lately_s)
 
     def round_trip(self, now: float, peer: NodeId, process: int, trip_s: float) -> None:
         """A peer has answered. Its usual round trip is the shortest one to this process: the distance."""

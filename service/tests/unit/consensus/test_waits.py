@@ -61,6 +61,17 @@ def test_what_has_lasted(seconds, given, reason):
     assert reasons(seconds, **given) == {reason} - {None}
 
 
+def test_loop_that_begins_to_stand_still_does_not_blame_its_links():
+    """Its round trips are slow at once, while its mean over the whole window still has to grow."""
+    meter, now = Meter(0.0, 0.5), 0.0
+    for late_s, trip_s in [(0, 0.001)] * 100 + [(0.02, 0.06), (0.04, 0.06)] * 30:
+        meter.round_trip(now := now + TICK_S + late_s, 1, 7, trip_s)
+        meter.look_at_links([1], 2)
+        meter.look(now, late_s, Sample(0, 0, 0, False, 0, 0, 0, False))
+
+        assert "network" not in meter.slow(now)
+
+
 def test_wait_for_a_processor_is_that_for_the_same_work():
     """On a crowded machine a leader and a follower both wait five times as long as they work."""
     figures = []
