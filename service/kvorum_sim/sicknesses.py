@@ -24,7 +24,7 @@ SYNC_S: Final = 0.2
 STORE_S: Final = 0.1
 LINK_S: Final = 0.1
 STARVED_S: Final = 0.09
-STALLED_S: Final = 0.29
+STALLED_S: Final = 0.2
 BREATH_S: Final = 0.01
 """A starved loop and a stalled store work for this long between two stops."""
 
@@ -43,11 +43,15 @@ async def _slow_store(world: World, node_id: NodeId, seconds: float) -> None:
 
 
 async def _stalled_store(world: World, node_id: NodeId, seconds: float) -> None:
-    for _ in range(round(seconds / (STALLED_S + BREATH_S))):
+    """A stall counts from its first refused write. With a fixed rhythm, clients could come just before each breath."""
+    end = world.now() + seconds - BREATH_S
+    while world.now() < end:
         process = world.process(node_id)
         engine = world.disk(node_id).engine if process is None else process.staging.engine
         engine.stalled = True
-        await asyncio.sleep(STALLED_S)
+        while process and not process.consensus.applier.stalled and world.now() < end:  # noqa: ASYNC110 - virtual time
+            await asyncio.sleep(BREATH_S)
+        await asyncio.sleep(min(STALLED_S, end - world.now()))
         engine.stalled = False
         await asyncio.sleep(BREATH_S)
 
