@@ -1,0 +1,66 @@
+"""
+Readers for settings as people type them, or as an environment variable gives them: ``"1500"``, ``"2.5"``, ``"False"``.
+
+Each reader takes the setting's name and its value, and raises a ValueError that names the setting.
+"""
+
+from __future__ import annotations
+
+import math
+from datetime import timedelta
+from typing import Any, Final
+
+_TRUE: Final = ("true", "t", "yes", "y", "on", "1")
+_FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")
+
+
+def is_unset(given: object) -> bool:
+    """Whether a setting is None, or the empty text of a variable that is not set."""
+    return given is None or (isinstance(given, str) and not given.strip())
+
+
+def whole_number(name: str, given: object, *, least: int | None = None) -> int:
+    """Read ``1500``, ``"1500"`` or ``1500.0``."""
+    number = _number(given)
+    if not math.isfinite(number) or number != int(number):
+        raise _refusal(name, "a whole number", given)
+    if least is not None and number < least:
+        raise _refusal(name, f"at least {least}", given)
+    return int(number)
+
+
+def seconds(name: str, given: object, *, least: float | None = None) -> float:
+    """Read ``60``, ``"2.5"`` or a timedelta. The result is an int if the number is whole, and may be infinite."""
+    number = given.total_seconds() if isinstance(given, timedelta) else _number(given)
+    if math.isnan(number):
+        raise _refusal(name, "a number of seconds", given)
+    if least is not None and number < least:
+        raise _refusal(name, f"at least {least:g} seconds", given)
+    is_whole = math.isfinite(number) and number == int(number)
+    return int(number) if is_whole else number
+
+
+def flag(name: str, given: object) -> bool:
+    """Read ``True``, ``0``, ``"False"``, ``"yes"`` or ``"off"``. None and empty text are False."""
+    if not isinstance(given, str):
+        return bool(given)
+    word = given.strip().lower()
+    if word not in _TRUE + _FALSE:
+        raise _refusal(name, "True or False", given)
+    return word in _TRUE
+
+
+def _number(given: Any) -> float:
+    """NaN if the value is no number."""
+    if isinstance(given, int):
+        return given  # a float would round a large number
+    try:
+        return float(given)
+    except (TypeError, ValueError):
+        return math.nan
+
+
+def _refusal(name: str, wanted: str, given: object) -> ValueError:
+    may_hold_password = "://" in str(given) or "@" in str(given)
+    shown = "a URL" if may_hold_password else repr(given)
+    return ValueError(f"{name} must be {wanted}, not {shown}")
