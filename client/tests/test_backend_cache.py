@@ -245,3 +245,16 @@ def test_at_a_quota_that_others_have_filled_no_write_raises_or_leaves_an_older_v
     assert held(cache, ["set", "add", "touch", "incr", "delete", "idle"]) == ["idle"]
     run(entries._sweep())
     assert small_store.count("kvorum.cache") == 0
+
+
+def test_entries_tell_their_names_and_deadlines(kvorum_db):
+    """A hashed key has no name, and a touch of a kept value leaves the ledger alone."""
+    cache, until = Cache(kvorum_db), time.time() + 1000
+    entries, run = cache._entries, cache._connection.run
+    run(entries.set_many({("a1",): b"", ("a2",): b"", (b"a3",): b"", ("b",): b""}, math.inf, is_kept=True))
+    assert run(entries.touch(("a2",), until, is_kept=True))
+    assert [run(entries.deadline((key,))) for key in ("a1", "a2", "c")] == [math.inf, until, None]
+    assert (run(entries.names("a")), run(entries.names(""))) == (["a1", "a2"], ["a1", "a2", "b"])
+    assert (run(entries.exists(("b",))), run(entries.exists(("c",))), kvorum_db.count()) == (True, False, 4)
+    run(entries.clear())
+    assert kvorum_db.count() == 0

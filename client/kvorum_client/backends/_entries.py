@@ -91,6 +91,23 @@ class Entries:
         self.stats.hits += len(found) - found.count(None)
         return found
 
+    async def exists(self, key: Name) -> bool:
+        """Whether there is such a value. It counts as neither a hit nor a miss."""
+        return await self.values.exists(key)
+
+    async def deadline(self, key: Name) -> float | None:
+        """When a value ends: infinite if it has no timeout, and None if it is missing."""
+        return await self.values.deadline(key)
+
+    async def names(self, start: str) -> list[str]:
+        """The text keys that begin with ``start``, in order. Values are not read, so some may have only just ended."""
+        keys = self.values.db.keys("value", prefix=("value", start))
+        return [key[1] async for key in keys]
+
+    async def clear(self) -> None:
+        """Delete all values of the subspace, also those of other scopes, and their ledgers."""
+        await self.values.db.clear()
+
     async def set_many(self, values: Mapping[Name, bytes], until: float, *, is_kept: bool = False) -> set[Name]:
         """Write values; returns the keys of those that were dropped."""
         if until <= wall():
@@ -127,8 +144,10 @@ class Entries:
             await self._drop([*values])
         return bool(written)
 
-    async def touch(self, key: Name, until: float) -> bool:
+    async def touch(self, key: Name, until: float, *, is_kept: bool = False) -> bool:
         """Give a value another deadline; returns whether there is one."""
+        if is_kept:
+            return await self.values.touch(key, until)
         if (
             found := await self._attempt(lambda: self.values.touch(key, until, self._note), 1, 0, is_spared=True)
         ) is None:

@@ -133,6 +133,11 @@ class Values:
         """Whether there is such a value; its chunks are not fetched."""
         return _head(await self.db.get(("value", *key))) is not None
 
+    async def deadline(self, key: Name) -> float | None:
+        """When a value ends: infinite if it stays, and None if it is missing."""
+        head = _head(await self.db.get(("value", *key)))
+        return None if head is None else head.until
+
     async def heads(self, tr: AsyncTransaction, keys: Sequence[Name]) -> list[Head | None]:
         """The heads of values that have not ended."""
         return [*map(_head, await tr.get_many([("value", *key) for key in keys]))]
