@@ -135,7 +135,8 @@ THIRD = Release("0.3.0", "c43a29866b51cde0144fb3b49752e3dbf0aaa906", 8)
 FOURTH = Release("0.4.0", "95b1a683612bd086caf984f9365ebace1d35c255", 8)
 FIFTH = Release("0.5.0", "5649c85628442c83db3b011142deb52b1ec87ab7", 8)
 SIXTH = Release("0.6.0", "6c1f05f8ad36e4b0f5af1fa44d1d86dcfc369df5", 9)
-EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)
+SEVENTH = Release("0.7.0", "a1b5df21febd3efd171edd9a0421261765f2f736", 9)
+EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH)
 TODAY = Release(kvorum.__version__, None, None)
 
 
