@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base import log_thread
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
@@ -24,6 +25,7 @@ __all__ = [
     "Outage",
     "Resolved",
     "around_write",
+    "hide_secrets",
     "isolation",
     "keep_former_paths",
     "log_thread",
