@@ -5,6 +5,7 @@ import math
 import multiprocessing
 import os
 import re
+from datetime import timedelta
 
 import freezegun
 import pytest
@@ -18,6 +19,7 @@ from django.test import override_settings
 import kvorum
 from kvorum.testing import LocalCluster
 from kvorum_client import Transaction, Watch
+from kvorum_client.backends._inbox import Inbox
 from kvorum_client.backends.channels import KvorumChannelLayer as Layer
 from kvorum_client.backends.connection import in_memory
 
@@ -343,6 +345,104 @@ def test_a_leftover_key_for_encryption_is_explained():
     """Whoever removes it must learn what that means."""
     with pytest.raises(InvalidChannelLayerError, match="remove symmetric_encryption_keys .* without encryption"):
         Layer(symmetric_encryption_keys=["secret"])
+
+
+@pytest.mark.parametrize(
+    ("config", "capacity"),
+    [
+        ({"capacity": "2", "expiry": "600", "group_expiry": " 600 ", "bytes_per_minute": "5e7"}, 2),
+        ({"capacity": 2.5, "expiry": timedelta(hours=1), "group_expiry": timedelta(days=1)}, 2),
+        ({"capacity": 0, "channel_capacity": {"specific.*": "3", re.compile("shared"): 3.0}}, 3),
+        ({"capacity": "", "expiry": None, "group_expiry": None, "channel_capacity": "", "bytes_per_minute": ""}, 100),
+        ({"capacity": math.inf, "group_expiry": math.inf, "bytes_per_minute": math.inf}, 101),
+    ],
+)
+async def test_settings_are_read_as_people_type_them(db, config, capacity):
+    """Of 101 messages, a socket's channel and a shared one keep as many as their capacity."""
+    layer = Layer(db, **config)
+    channel = await member(layer, "g")
+    await layer.group_add("g", "shared")
+    await at_once(layer, [layer.group_send("g", {"n": number}) for number in range(101)])
+    await rest(layer, await layer.new_channel())  # so the messages before have been delivered
+    for name in (channel, "shared"):
+        assert await numbers(layer, name, capacity) == [*range(capacity)]
+        assert await rest(layer, name) == []
+
+
+@pytest.mark.parametrize(
+    ("config", "cause"),
+    [
+        ({"capacity": "many"}, "capacity must be a whole number, not 'many'"),
+        ({"capacity": "0"}, "capacity must be at least 1"),
+        ({"capacity": math.nan}, "capacity must be a whole number"),
+        ({"expiry": "redis://:secret@host"}, "expiry must be a number of seconds"),
+        ({"expiry": 0}, "expiry must be 0.1 s to ten years"),
+        ({"group_expiry": "-1"}, "group_expiry must be more than 0"),
+        ({"bytes_per_minute": "50 MB"}, "bytes_per_minute must be a whole number"),
+        ({"channel_capacity": "a=1"}, "channel_capacity must be a dict"),
+        ({"channel_capacity": {"a": None}}, "a value of channel_capacity must be"),
+        ({"channel_capacity": {re.compile(b"a"): 1}}, "a key of channel_capacity must be text"),
+        ({"prefix": str}, "prefix must be text"),
+        ({"url": ["redis://:secret@host"]}, "url must be one URL"),
+        ({"hosts": ["redis://:secret@host"]}, 'remove hosts .*"url"'),
+        ({"serializer_format": "json"}, "remove serializer_format .* as CBOR$"),
+        ({"CAPACITY": 5}, "remove CAPACITY .* the keys are url, "),
+    ],
+)
+def test_a_wrong_setting_is_refused_with_its_cause(config, cause):
+    """When the layer is made, and without a password."""
+    with pytest.raises(InvalidChannelLayerError, match=cause) as refusal:
+        Layer(**config)
+    assert "secret" not in str(refusal.value)
+
+
+@pytest.mark.parametrize(("kind", "name"), [(Watch, "poll"), (Inbox, "fill")])
+async def test_the_reader_outlives_any_exception(db, monkeypatch, caplog, kind, name):
+    """The change of a group that met the exception is kept."""
+    layer, real = Layer(db), vars(kind)[name]
+    channel = await layer.new_channel()
+
+    def fail_once(*_):
+        setattr(kind, name, real)
+        raise ZeroDivisionError
+
+    monkeypatch.setattr(kind, name, fail_once)
+    await layer.group_add("g", channel)
+    async with asyncio.timeout(WAIT_S):
+        while "ZeroDivisionError" not in caplog.text:
+            await asyncio.sleep(0.01)
+    await layer.group_send("g", {"n": 1})
+    assert await rest(layer, channel) == [1]
+
+
+async def test_an_unreadable_message_costs_no_other(db, caplog):
+    """All are in one commit."""
+    layer = Layer(db)
+    channel, process = await layer.new_channel(), layer._process
+
+    async def spoil(batch):
+        for value in (b"", b"add x", b"add x \xff"):
+            await batch.cast(("process", process.id), value)
+        return True
+
+    await at_once(layer, [process.post(spoil), layer.send(channel, {"n": 1})])
+    assert await rest(layer, channel) == [1]
+    assert "not in the layer's format" in caplog.text
+
+
+def test_the_reader_goes_on_after_its_event_loop(cluster):
+    """Each `asyncio.run` cancels the tasks of an async database. What was sent between two loops arrives."""
+    url = f"{cluster.url}/loops"
+    db = kvorum.connect_async(url)
+    layer = Layer(db)
+    channel = asyncio.run(member(layer, "g"))
+    async_to_sync(Layer(url).group_send)("g", {"n": 1})
+
+    async def receive():
+        async with db:
+            return await numbers(layer, channel, 1)
+
+    assert asyncio.run(receive()) == [1]
 
 
 async def test_changes_of_groups_survive_history_that_is_gone(db, monkeypatch):

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import multiprocessing
+import queue
 import subprocess
 import sys
 from pathlib import Path
@@ -44,13 +45,12 @@ async def browser(port):
 
 @pytest.mark.filterwarnings("ignore::DeprecationWarning")
 async def test_an_async_server_gets_what_another_emits(url):
-    """Bytes, rooms and callbacks; a manager of another channel reaches nobody."""
+    """Bytes, rooms, and callbacks to a server without sockets; a manager of another channel reaches nobody."""
     here, there = (socketio.AsyncServer(AsyncKvorumManager(url), async_mode="asgi") for _ in range(2))
     (port,), answers = find_free_ports(1), asyncio.Queue()
     server = uvicorn.Server(uvicorn.Config(socketio.ASGIApp(here), port=port, log_config=None, lifespan="off"))
     serving = asyncio.create_task(server.serve())
     there.manager.initialize()
-    await there.manager.connect("of another browser", "/elsewhere")
     async with browser(port) as (client, news):
         await AsyncKvorumManager(url, "other", write_only=True).emit("news", "of another site")
         await there.enter_room(client.get_sid(), "room")
@@ -116,6 +116,63 @@ def test_forked_servers_do_not_take_each_other_for_themselves():
     assert child.exitcode == 0
 
 
+async def test_a_callback_that_comes_before_the_listener_has_started_arrives():
+    """The message that asks for the answer starts the listening itself."""
+    with kvorum.connect("memory:") as db:
+        asking, answering = (socketio.AsyncServer(AsyncKvorumManager(db), async_mode="asgi").manager for _ in range(2))
+        answers = asyncio.Queue()
+        asking.server.start_background_task = lambda _: None
+        asking.initialize()
+        await asking.emit("question", 1, to="sid", callback=answers.put_nowait)
+        await answering._return_callback(asking.host_id, "sid", "/", 1, "yes")
+        listener = asyncio.create_task(asking._thread())
+        assert await asyncio.wait_for(answers.get(), WAIT_S) == "yes"
+        listener.cancel()
+
+
+def test_a_blocking_server_without_sockets_gets_its_callback():
+    """Another manager answers in place of a browser's server."""
+    with kvorum.connect("memory:") as db:
+        server, answers = socketio.Server(KvorumManager(db), async_mode="threading"), queue.Queue()
+        server.manager.initialize()
+        server.emit("question", to="sid", callback=answers.put)
+        KvorumManager(db, write_only=True)._return_callback(server.manager.host_id, "sid", "/", 1, "yes")
+        assert answers.get(timeout=WAIT_S) == "yes"
+
+
+async def test_settings_may_be_text():
+    """As environment variables give them. The server has no socket, and listens all the same."""
+    with kvorum.connect("memory:") as db:
+        manager, rooms = AsyncKvorumManager(db, write_only="False"), asyncio.Queue()
+        manager._handle_close_room = lambda message: rooms.put(message["room"])
+        socketio.AsyncServer(manager, async_mode="asgi").manager.initialize()
+        async with asyncio.timeout(WAIT_S):
+            while not manager._topics.watched:
+                await asyncio.sleep(0.01)
+            sender = KvorumManager(db, write_only="true", bytes_per_minute="1000")
+            for room in ("too large" * 200, "small"):
+                sender.close_room(room)
+            assert await rooms.get() == "small"
+        manager.thread.cancel()
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [
+        ("bytes_per_minute", "50 MB"),
+        ("bytes_per_minute", -1),
+        ("write_only", "redis://:secret@host"),
+        ("channel", {"password": "secret"}),
+        ("url", ["redis://:secret@host"]),
+    ],
+)
+def test_a_wrong_setting_is_refused_at_once(name, value):
+    """By its name, and without a password."""
+    with pytest.raises(ValueError, match=f"^{name} must be") as refusal:
+        KvorumManager(**{name: value})
+    assert "secret" not in str(refusal.value)
+
+
 def test_gevent_without_its_patches_is_refused():
     """The listener would block all greenlets."""
     with pytest.raises(RuntimeError, match="patch_all"):
@@ -129,10 +186,13 @@ def test_managers_that_only_write_leave_one_writer_behind():
         assert first._topics is second._topics is not KvorumManager(db, "other", write_only=True)._topics
 
 
-def test_a_leftover_url_of_redis_is_named_without_its_password():
-    """It is refused before anything connects."""
+def test_a_leftover_url_of_redis_is_named_without_its_password(caplog):
+    """The manager warns when it is made, and refuses the URL before anything connects."""
+    manager = KvorumManager("redis://:secret@127.0.0.1:1/1", write_only=True)
+    assert "KvorumManager cannot use its URL: this is a URL of Redis" in caplog.text
+    assert "secret" not in caplog.text
     with pytest.raises(ValueError, match=r"^this is a URL of Redis: write kvorum://[^@]*$"):
-        KvorumManager("redis://:secret@127.0.0.1:1/1", write_only=True).emit("news", 1)
+        manager.emit("news", 1)
 
 
 def test_leftover_options_of_redis_are_explained():

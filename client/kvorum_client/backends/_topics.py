@@ -16,8 +16,8 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
-from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, WatchRange
-from kvorum_client._toolkit import PAUSE_S_MAX, Inspector, Outage, outlasted
+from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, Watch, WatchRange
+from kvorum_client._toolkit import PAUSE_S, PAUSE_S_MAX, Inspector, Outage, outlasted
 from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
 from kvorum_client.toolkit import WATCH_WAIT_S
 from kvorum_idl._clock import monotonic
@@ -78,6 +78,8 @@ class Topics:
         self._budget, self._budget_until = bytes_per_minute, 0.0
         self.watched: set[Topic] = set()
         self.owed: dict[object, tuple[Topic, bytes]] = {}  # its orders to itself, which a gap in the watch must keep
+        self._read_to: int | None = None
+        """The version up to which messages are delivered. None before listening, and after a gap in the watch."""
         self._outbox: deque[Batch] = deque()
         self._unheard = weakref.WeakValueDictionary[bytes, Batch]()
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -204,31 +206,56 @@ class Topics:
         """Begin to listen, if that has not happened. What is sent afterwards arrives."""
         async with self._starting:
             if not self.watched:
-                version = await self.once(Transaction.get_read_version)
-                self.watched = self.wanted([])
-                self.spawn(self._read(version))
+                self.listen_from(await self.once(Transaction.get_read_version))
 
-    async def _read(self, start: int) -> None:
-        version: int | None = start
+    def listen_from(self, version: int) -> None:
+        """The same without waiting. A reader that has ended with its event loop goes on where it was."""
+        if not self.watched:
+            self.watched = self.wanted([])
+            if self._read_to is None:
+                self._read_to = version
+            self.spawn(self._read()).add_done_callback(self._reader_ended)
+
+    def _reader_ended(self, reader: asyncio.Task[None]) -> None:
+        if reader.cancelled():
+            self.watched = set()
+
+    async def _read(self) -> None:
+        """Only a closed database and a cancellation end this."""
         with contextlib.suppress(ClientClosedError):
-            watch = self.db.client.watch(from_version=start)
+            watch = self.db.client.watch(from_version=self._read_to)
             while True:
                 try:
-                    if version is None:
-                        version = await self.once(Transaction.get_read_version)
-                        self.deliver([*self.owed.values()])
-                        self.watched = self.wanted([])
-                    ranges = [WatchRange(*self.db.space.range(("topic", *topic))) for topic in self.watched]
-                    events, reached = await watch.poll(ranges, version, WATCH_WAIT_S)
-                    version = reached if self._take(events) else version
+                    await self._read_reply(watch)
                 except (HistoryGoneError, FutureVersionError) as problem:
                     log.warning("messages may be lost; listening goes on from now: %s", problem)
-                    version = None
+                    self._read_to = None
                 except ClientClosedError:
                     raise
                 except KvorumError as problem:
                     Outage(self.db.client, "no messages arrive: %s").pause_s(problem)  # only for its warning
                     await asyncio.sleep(PAUSE_S_MAX)
+                except Exception as problem:  # noqa: BLE001 - the process would stay deaf
+                    self.drop(f"reading them has raised {problem!r}")
+                    await asyncio.sleep(PAUSE_S)
+
+    async def _read_reply(self, watch: Watch) -> None:
+        if self._read_to is None:
+            self._read_to = await self.once(Transaction.get_read_version)
+            self._make_up_for_gap()
+        ranges = [WatchRange(*self.db.space.range(("topic", *topic))) for topic in self.watched]
+        events, reached = await watch.poll(ranges, self._read_to, WATCH_WAIT_S)
+        try:
+            if self._take(events):
+                self._read_to = reached
+        except Exception:
+            self._read_to = reached  # a second try would fail too, or would repeat messages
+            self._make_up_for_gap()
+            raise
+
+    def _make_up_for_gap(self) -> None:
+        self.deliver([*self.owed.values()])
+        self.watched = self.wanted([])
 
     def _in_order(self, events: list[Any]) -> Heard:
         """A watch sorts the keys of one commit by topic."""

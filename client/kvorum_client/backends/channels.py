@@ -11,11 +11,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, Transaction, WatchRange
+from kvorum_client.backends import _websocket_settings as settings
 from kvorum_client.backends._inbox import Inbox
 from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Batch, Heard, Topic, Topics, log
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
-from kvorum_client.toolkit import WATCH_WAIT_S, codec_named, ttl_of
+from kvorum_client.toolkit import KEY_TTL, WATCH_WAIT_S, codec_named
 from kvorum_idl._clock import monotonic
 
 with extra("channels"):
@@ -55,7 +56,8 @@ class _Process(Topics):
 
     def wanted(self, coming: Heard) -> set[Topic]:
         own = ("process", self.id)
-        added = [value.split(b" ")[2].decode() for topic, value in coming if topic == own and value[:4] == b"add "]
+        additions = [value for topic, value in coming if topic == own and value[:4] == b"add "]
+        added = [order.rpartition(b" ")[2].decode(errors="replace") for order in additions]
         is_many = len(self.groups) > _GROUPS_MAX or len(groups := {*self.groups, *added}) > _GROUPS_MAX
         return {*super().wanted(coming), own, *([("group",)] if is_many else (("group", each) for each in groups))}
 
@@ -66,7 +68,10 @@ class _Process(Topics):
                 for channel, until in self.groups.get(topic[1], {}).items():
                     mail[channel] += [value] * (until > now)
             elif topic[0] == "process":
-                self._obey(value, mail)
+                try:
+                    self._obey(value, mail)
+                except ValueError:
+                    self.drop("one is not in the layer's format")
             elif topic[0] == "all":
                 self._flush(mail)
         if dropped := Inbox.fill({self.inbox(channel): messages for channel, messages in mail.items() if messages}):
@@ -117,8 +122,10 @@ class _Process(Topics):
                 return await batch.cast(topic, order)
             if verb == "add":
                 batch.has_members = True
+                shortest_s, longest_s, _ = KEY_TTL
+                ttl_s = min(max(self.layer.group_expiry, shortest_s), longest_s)
                 for key in ("members", ("member", group, channel)):
-                    batch.tr.set(batch.space.pack(key), b"", ttl_s=self.layer.group_expiry)
+                    batch.tr.set(batch.space.pack(key), b"", ttl_s=ttl_s)
             else:
                 batch.tr.delete(batch.space.pack(("member", group, channel)))
             return True
@@ -181,19 +188,28 @@ class KvorumChannelLayer(BaseChannelLayer):
         url: Source = None,
         *,
         prefix: str = "asgi",
-        expiry: float = 60,
-        group_expiry: float = 86_400,
-        capacity: int = 100,
-        channel_capacity: dict[Any, int] | None = None,
-        bytes_per_minute: int = BYTES_PER_MINUTE,
+        expiry: float | str | None = settings.EXPIRY_S,
+        group_expiry: float | str | None = settings.GROUP_EXPIRY_S,
+        capacity: int | str | None = settings.CAPACITY,
+        channel_capacity: dict[Any, Any] | None = None,
+        bytes_per_minute: int | str | None = BYTES_PER_MINUTE,
         **others: Any,
     ) -> None:
         if others:
-            msg = f'remove {", ".join(others)} from the CONFIG of CHANNEL_LAYERS: kvorum finds its cluster by "url"'
-            msg += ", and stores messages without encryption" * ("symmetric_encryption_keys" in others)
+            msg = f"remove {', '.join(others)} from the CONFIG of CHANNEL_LAYERS: {settings.causes_against([*others])}"
             raise InvalidChannelLayerError(msg)
-        super().__init__(ttl_of(expiry), capacity, self.compile_capacities(channel_capacity or {}))
-        self.prefix, self.group_expiry, self.bytes_per_minute = prefix, group_expiry, bytes_per_minute
+        try:
+            settings.check_source("the channel layer", url)
+            settings.check_name("prefix", prefix)
+            capacities = self.compile_capacities(settings.channel_capacities_of(channel_capacity))
+            usual_capacity = settings.capacity_of(capacity, has_exceptions=bool(capacities))
+            super().__init__(settings.expiry_of(expiry), usual_capacity, capacities)
+            self.group_expiry = settings.group_expiry_of(group_expiry)
+            self.bytes_per_minute = settings.bytes_per_minute_of(bytes_per_minute)
+        except ValueError as problem:
+            msg = f"in the CONFIG of CHANNEL_LAYERS, {problem}"
+            raise InvalidChannelLayerError(msg) from None
+        self.prefix = prefix
         self._connection, self._name = Connection(url), secrets.token_hex(8)
 
     @property
@@ -221,6 +237,8 @@ class KvorumChannelLayer(BaseChannelLayer):
         process, claims = self._process, list[asyncio.Task[Any]]()
         if "!" in channel:
             assert _process_of(channel)[1] == process.id, f"only the process that made {channel} can receive from it"
+            if not process.watched:  # its reader has ended with an event loop
+                await self._connection.arun(process.listen())
             return _CODEC.decode(await process.inbox(channel).get())
         try:
             return _CODEC.decode(await self._connection.arun(process.take(channel, claims)))

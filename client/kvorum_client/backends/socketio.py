@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import sys
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client import KvorumError
+from kvorum_client._toolkit import PAUSE_S_MAX
+from kvorum_client.backends import _websocket_settings as settings
 from kvorum_client.backends._inbox import Inbox
-from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Heard, Topics
+from kvorum_client.backends._settings import flag
+from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Batch, Heard, Topics, log
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
 from kvorum_client.database import AsyncDatabase, TooLargeError
@@ -30,21 +35,45 @@ class _Server(Topics):
         if (messages := [value for topic, value in heard if topic == ("all",)]) and Inbox.fill({self._inbox: messages}):
             self.drop("the Socket.IO server is too far behind")
 
+    async def listen_soon(self) -> None:
+        """Begin to listen in the background. A new socket, and a message with a callback, try again."""
+        self.spawn(self._try_to_listen())
+
+    async def _try_to_listen(self) -> None:
+        try:
+            await self.listen()
+        except KvorumError as problem:
+            log.warning("no messages arrive: %s", problem)
+
 
 class _Manager:
     name = "kvorum"
     json: Any
     write_only: bool
+    _is_initialized = False
 
     def __init__(
-        self, url: Source = None, channel: str = "socketio", *, bytes_per_minute: int = BYTES_PER_MINUTE, **options: Any
+        self,
+        url: Source = None,
+        channel: str = "socketio",
+        *,
+        bytes_per_minute: int | str | None = BYTES_PER_MINUTE,
+        **options: Any,
     ) -> None:
         if "redis_options" in options:
             msg = "remove redis_options: timeouts and logins are part of the URL, as in ?timeout=2&token_file=/path"
             raise TypeError(msg)
+        settings.check_source(type(self).__name__, url)
+        settings.check_name("channel", channel)
         super().__init__(channel=channel, **options)  # type: ignore[call-arg]
+        self.write_only = flag("write_only", self.write_only)
         self._connection, self._inbox = Connection(url), Inbox(10_000, 60)
-        self._arguments = channel, self._inbox, bytes_per_minute
+        self._arguments = channel, self._inbox, settings.bytes_per_minute_of(bytes_per_minute)
+
+    def initialize(self) -> None:
+        """Start the task that handles the messages of other processes."""
+        super().initialize()  # type: ignore[misc]
+        self._is_initialized = True
 
     @property
     def host_id(self) -> str:
@@ -65,7 +94,15 @@ class _Manager:
         if len(body := self.json.dumps(data).encode()) > MESSAGE_BYTES_MAX:
             msg = f"the message has {len(body):,} bytes; the limit is {MESSAGE_BYTES_MAX:,}"
             raise TooLargeError(msg)
-        return self._topics.post(lambda batch: batch.cast(("all",), body), len(body))
+        topics = self._topics
+        awaits_answer = bool(data.get("callback")) and self._is_initialized and not self.write_only
+
+        async def write(batch: Batch) -> bool:
+            if awaits_answer and not topics.watched:
+                topics.listen_from(await batch.tr.get_read_version())
+            return await batch.cast(("all",), body)
+
+        return topics.post(write, len(body))
 
 
 class KvorumManager(_Manager, PubSubManager):
@@ -89,7 +126,12 @@ class KvorumManager(_Manager, PubSubManager):
         self._connection.run(on_loop(self._post(data)))
 
     def _listen(self) -> Iterator[str]:
-        bridge = Bridge(self._connection.blocking)  # only for its loop, which all databases share
+        try:
+            bridge = Bridge(self._connection.blocking)  # only for its loop, which all databases share
+            bridge.call(self._topics.listen_soon())
+        except Exception:
+            self.server.sleep(PAUSE_S_MAX)  # the base logs the error, and calls again at once
+            raise
         while True:
             yield bridge.call(self._inbox.get()).decode()
 
@@ -107,5 +149,10 @@ class AsyncKvorumManager(_Manager, AsyncPubSubManager):
         await self._connection.arun(self._post(data))
 
     async def _listen(self) -> AsyncIterator[str]:
+        try:
+            await self._connection.arun(self._topics.listen_soon())
+        except Exception:
+            await asyncio.sleep(PAUSE_S_MAX)  # the base logs the error, and calls again at once
+            raise
         while True:
             yield (await self._inbox.get()).decode()
