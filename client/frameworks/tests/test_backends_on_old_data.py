@@ -1,5 +1,7 @@
 """Today's back ends go on with the `file:` database that those of an earlier release wrote."""
 
+import asyncio
+import json
 import time
 from types import SimpleNamespace
 
@@ -7,11 +9,14 @@ import pytest
 from django.test import override_settings
 from langgraph.types import Command
 
+import kvorum
 from kvorum_client.backends.connection import _databases
 from kvorum_client.backends.django import KvorumCache, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
-from tests.releases import backends
+from tests.releases import backends, caches
 from tests.releases.released import EARLIER
+
+with_ledgers = pytest.mark.parametrize("old", [each for each in EARLIER if each.has_celery], ids=str, indirect=True)
 
 
 @pytest.fixture(params=[each for each in EARLIER if each.has_recipes], ids=str)
@@ -78,3 +83,64 @@ async def test_key_value_store_has_its_collections(old):
     assert await store.get("large", collection="files") == {"text": backends.LARGE}
     value, ttl = await store.ttl("bo", collection="carts")
     assert (value, ttl > 0) == ({"cart": []}, True)
+
+
+@with_ledgers
+@pytest.mark.parametrize("kind", ["django", "flask", "plain"])
+def test_cache_evicts_by_the_ledger_of_the_release(old, kind):
+    """The release's entries count towards the budget, and the oldest go first."""
+    cache, kept = caches.cache(old.url, kind), old.kept[kind]
+    assert [cache.get(name) for name in kept] == [caches.PAGES[name] for name in kept]
+    half, tenth = caches.BUDGET // 2, caches.BUDGET // 10
+
+    for number in range(half):
+        cache.set(f"new-{number}", number)
+
+    left = [name for name in kept if cache.get(name)]
+    assert left == kept[-len(left) :]
+    assert half <= len(left) <= half + tenth
+    assert [cache.get(f"new-{number}") for number in range(half)] == list(range(half))
+
+
+@with_ledgers
+def test_lock_of_the_cache_is_held_until_its_timeout(old):
+    """Which is a day."""
+    lock = caches.cache(old.url, "django").lock("report")
+    assert not lock.acquire(blocking=False)
+    old.later = caches.DAY_S + 60
+    assert lock.acquire(blocking=False)
+
+
+@with_ledgers
+async def test_shared_channel_has_its_messages_and_its_group(old):
+    """The second message was sent to the group."""
+    layer = caches.layer(old.url)
+    await layer.group_send("news", {"type": "later"})
+
+    assert [await layer.receive("mailer") for _ in range(3)] == [caches.TO_WORKER, caches.TO_GROUP, {"type": "later"}]
+
+
+@with_ledgers
+async def test_socket_gets_what_the_release_writes_to_its_group(old):
+    """As during a rollout: the stored key is written again while a socket listens."""
+    layer, key = caches.layer(old.url), ("channels", "asgi", "topic", "group", "news", 0)
+    channel = await layer.new_channel()
+    await layer.group_add("news", channel)
+
+    async with kvorum.connect_async(f"{old.url}?values=bytes") as db:
+        await db.set(key, await db.get(key))
+
+    assert await asyncio.wait_for(layer.receive(channel), 60) == caches.TO_GROUP
+
+
+@with_ledgers
+def test_socketio_message_has_the_topic_and_the_fields_of_the_release(old):
+    """Only its sender differs."""
+    key = ("socketio", "socketio", "topic", "all", 0)
+    with kvorum.connect(f"{old.url}?values=bytes") as db:
+        released = json.loads(db.get(key))
+        caches.emit(old.url)
+        today = json.loads(db.get(key))
+
+    assert released.pop("host_id") != today.pop("host_id")
+    assert released == today

@@ -97,6 +97,11 @@ class Release:
         return self not in (FIRST, SECOND, THIRD, FOURTH, FIFTH)
 
     @property
+    def has_celery(self) -> bool:
+        """Also the ledgers of caches, and the topics of websockets."""
+        return self not in (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)
+
+    @property
     def has_fences(self) -> bool:
         """On nodes; a `file:` database stays at cluster version 8."""
         return self.cluster_version >= 9

@@ -13,11 +13,11 @@ import pytest
 import kvorum
 from kvorum_client._calls import watch
 from kvorum_client._former import PRESENT_PATH
-from tests.releases.released import FIFTH, FIXTURES, SIXTH, TODAY, output
+from tests.releases.released import FIFTH, FIXTURES, SEVENTH, TODAY, output
 
 LISTED = [line.split() for file in sorted(FIXTURES.glob("*/modules.txt")) for line in file.read_text().splitlines()]
 NAMES = {path: [name for other, *names in LISTED if other == path for name in names] for path, *_ in LISTED}
-NEED_A_FRAMEWORK = ("kvorum_client.backends.", "kvorum_client.tasks.django")
+NEED_A_FRAMEWORK = ("kvorum_client.backends.", "kvorum_client.celery", "kvorum_client.tasks.django")
 IMPORT_ALL = """
 import importlib, sys
 for line in sys.argv[1:]:
@@ -70,7 +70,7 @@ def test_modules_that_need_a_framework_have_not_moved():
 
 @pytest.mark.fresh_interpreter
 @pytest.mark.parametrize(
-    ("writer", "reader"), [(FIFTH, TODAY), (TODAY, FIFTH), (SIXTH, TODAY), (TODAY, SIXTH)], ids=str
+    ("writer", "reader"), [(FIFTH, TODAY), (TODAY, FIFTH), (SEVENTH, TODAY), (TODAY, SEVENTH)], ids=str
 )
 def test_pickles_pass_between_the_releases(writer, reader):
     """As through a shared cache during a rollout. The classes have the same names in both."""

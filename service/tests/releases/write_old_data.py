@@ -3,7 +3,7 @@ Has a release write the data that test_old_data.py opens: cd service; python -m 
 
 Its clock is set back by two years, so every TTL in the data is long past by the wall clock, and the tests don't change
 their meaning as the files age. Write the files of a release once: they stand for the data that its users have.
-The back ends need the environment that `make frameworks` builds.
+The back ends need the environments that `make frameworks` and `make celery` build.
 """
 
 from __future__ import annotations
@@ -122,9 +122,23 @@ def write_file_database(release: Release, folder: Path) -> dict:
     return crash(release, f"file:{folder}/data")
 
 
+def with_frameworks(release: Release, venv: str, script: Path, *arguments: str, **environment: str) -> dict:
+    """What a script prints, back then, in an environment below `build`."""
+    python = [str(ROOT / "build" / venv / "bin/python") if word == sys.executable else word for word in release.python]
+    return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(script), *arguments], **environment))
+
+
 def write_backends(release: Release, folder: Path) -> dict:
-    python = [str(ROOT / "build/frameworks/bin/python") if word == sys.executable else word for word in release.python]
-    return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(HERE / "backends.py"), f"file:{folder}/data"]))
+    found = with_frameworks(release, "frameworks", HERE / "backends.py", f"file:{folder}/data")
+    if release.has_celery:
+        found |= with_frameworks(release, "frameworks", HERE / "caches.py", f"file:{folder}/data")
+    return found
+
+
+def write_celery(release: Release, folder: Path) -> dict:
+    folder.mkdir()
+    script = Path(shutil.copy(HERE / "celery_shop.py", folder))  # its path is stored with each error
+    return with_frameworks(release, "celery", script, KVORUM_URL=f"file://{folder}/data", C_FORCE_ROOT="1")
 
 
 def write_tasks(release: Release, folder: Path, program: str, slots: int) -> dict:
@@ -172,6 +186,8 @@ def main(name: str) -> None:
             expected["workflows"] = write_tasks(release, folder / "workflows", "orders", slots=4)
         if release.has_starts:
             expected["restarts"] = write_tasks(release, folder / "restarts", "restarts", slots=2)
+        if release.has_celery:
+            expected["celery"] = write_celery(release, folder / "celery")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
