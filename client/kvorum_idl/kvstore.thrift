@@ -549,6 +549,86 @@ struct ListLeasesResponse {
   22: optional string leader_endpoint,
 }
 
+// --- the memory cache ----------------------------------------------------------------------------------------------
+
+/** `cache` names a cache, and counts as a key for rights. With `keys_only` it tells the TTLs and not the values. */
+struct CacheGetRequest {
+  1: required binary cache,
+  2: required list<binary> keys,
+  3: optional bool keys_only,
+  20: optional i64 deadline_ms,
+  21: optional string consistency,
+}
+
+/** `results` are in the order of the keys; fewer of them if the reply is full. */
+struct CacheGetResponse {
+  1: required list<Found> results,
+  2: required bool success,
+  3: optional string error,
+  20: optional string error_code,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+}
+
+/** A page of the keys that begin with `prefix`, in no order. `cursor` is that of the last reply. */
+struct CacheKeysRequest {
+  1: required binary cache,
+  2: optional binary prefix,
+  3: optional binary cursor,
+  20: optional i64 deadline_ms,
+  21: optional string consistency,
+}
+
+/** `cursor` is absent after the last page. */
+struct CacheKeysResponse {
+  1: required list<binary> keys,
+  2: required bool success,
+  3: optional string error,
+  4: optional binary cursor,
+  20: optional string error_code,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+}
+
+/**
+ * `type`: SET, ADD, REPLACE, TOUCH, INCREMENT, INCREMENT_OR_ADD, DELETE or CLEAR. `max_bytes` and `max_entries` are the
+ * cache's budget. With `client_id` a write takes effect once, and needs the `epoch` that the leader has named.
+ * `abandoned` has 24 bytes for each write that the client has given up, as `identities` of a fence has.
+ */
+struct CacheWriteRequest {
+  1: required binary cache,
+  2: required string type,
+  3: required list<binary> keys,
+  4: optional list<binary> values,
+  5: optional i64 delta = 0,
+  6: optional i64 max_bytes,
+  7: optional i64 max_entries,
+  8: optional i64 epoch = 0,
+  9: optional binary abandoned,
+  20: optional i64 deadline_ms,
+  22: optional binary client_id,
+  23: optional i64 request_id,
+  32: optional i64 ttl_ms,
+}
+
+/**
+ * `changed`: how many keys were written or deleted. `dropped`: the positions of the values that were not stored; their
+ * keys are missing now. `number`: the sum of an increment. `evicted`: how many entries the cache has lost for this write.
+ * With `new_epoch` nothing was done: send the same request again with that epoch.
+ */
+struct CacheWriteResponse {
+  1: required bool success,
+  2: optional string error,
+  3: optional string error_code,
+  4: optional i32 changed,
+  5: optional list<i32> dropped,
+  6: optional i64 number,
+  7: optional i32 evicted,
+  8: optional i64 new_epoch,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+}
+
 // --- who asks ------------------------------------------------------------------------------------------------------
 
 /** The requests behind it on this connection have the rights of whomever the token belongs to. */
@@ -688,6 +768,9 @@ service TransactionalKV {
   RevokeLeaseResponse revokeLease(1: RevokeLeaseRequest request),
   ListLeasesResponse listLeases(1: ListLeasesRequest request),
   FenceResponse fence(1: FenceRequest request),
+  CacheGetResponse cacheGet(1: CacheGetRequest request),
+  CacheKeysResponse cacheKeys(1: CacheKeysRequest request),
+  CacheWriteResponse cacheWrite(1: CacheWriteRequest request),
   AuthenticateResponse authenticate(1: AuthenticateRequest request),
   FaultInjectionResponse setFaultInjection(1: FaultInjectionRequest request),
   PingResponse ping(1: PingRequest request),

@@ -17,6 +17,8 @@ class CallKind(Enum):
     """Like a read, but a client lets it wait for no other call."""
     WRITE = "write"
     """Enters the log, as nothing else does; repeated only with the same request id."""
+    CACHE = "cache"
+    """Served from the leader's memory; may be repeated, a write with the same request id."""
     LOCAL = "local"
     """Answered by one node alone, and never sent elsewhere."""
 
@@ -42,6 +44,9 @@ METHODS: Final = {
     "fence": CallKind.WRITE,
     "renewLease": CallKind.RENEWAL,
     "listLeases": CallKind.READ,
+    "cacheGet": CallKind.CACHE,
+    "cacheKeys": CallKind.CACHE,
+    "cacheWrite": CallKind.CACHE,
     "addReadConflict": CallKind.LOCAL,
     "addReadConflictRange": CallKind.LOCAL,
     "getCommittedVersion": CallKind.LOCAL,

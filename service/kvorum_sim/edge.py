@@ -90,6 +90,7 @@ class Clients:
             on_defect=self.loop.fail,
             logger=process.logger,
         )
+        server.edge.cache = process.cache
         server.attach(process.loop)
         process.consensus.health.on_aside = server.step_aside
         self.sockets.listen(process.node_id, process.loop, server.connection)

@@ -318,7 +318,7 @@ class Process:
         self.links = network.links(node_id, [member.node_id for member in listed.members.members])
         self._watch_links(witness)
         self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
-        self.consensus, self.cluster, self.routing = connect_rooms(
+        self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             ConsensusSettings(
                 node_id=node_id,
                 configuration=listed.members,

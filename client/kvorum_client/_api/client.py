@@ -23,6 +23,7 @@ from kvorum_client._base.arguments import (
 from kvorum_client._base.counters import as_amount
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, operation
+from kvorum_client._calls.cache import CacheCalls
 from kvorum_client._calls.calls import Settings
 from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._calls.inquiries import Inquiries
@@ -149,6 +150,7 @@ class KvorumClient(Reads, Inquiries):
         )
         self._contention = Contention()
         self._moments = Moments(self._caller)
+        self._cache = CacheCalls(self._caller, consistency, new_client_id)
 
     def _new_caller(self, *arguments: Any, **options: Any) -> DirectCaller:
         return DirectCaller(*arguments, **options)

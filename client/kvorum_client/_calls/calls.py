@@ -14,6 +14,7 @@ from kvorum_client._base import times
 from kvorum_client._base.inline import here
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
+from kvorum_client._calls.informants import Informants
 from kvorum_client._calls.loop_end import at_loop_end, close_sockets
 from kvorum_client._calls.refusals import Refusals, retold
 from kvorum_client._calls.sessions import Sessions, random_client_id
@@ -78,8 +79,12 @@ _NOBODY_ASKS: Final = contextlib.nullcontext()
 UNSEEN: Final = object()
 """Stands for a call of which the observer is not told: those that find out about the nodes."""
 
-_KINDS: Final = METHODS | {"watch": CallKind.LOCAL}
-"""A `Caller` asks one node for what has happened; whoever waits for changes takes a `watch.Watch`."""
+_KINDS: Final = METHODS | {"watch": CallKind.LOCAL, "cacheWrite": CallKind.WRITE}
+"""
+A `Caller` asks one node for what has happened; whoever waits for changes takes a `watch.Watch`.
+
+A write to the cache has an unknown outcome as any write has, and brings its own identity.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -211,6 +216,7 @@ class Caller:
         self._observer = observer
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
+        self.informants = Informants()
         self._on_wait = on_wait
         self._forget_loop_end: Callable[[], None] = lambda: None
         self._open()
@@ -236,6 +242,13 @@ class Caller:
     def takes_calls(self) -> bool:
         """False once it is closed, and while calls wait for the start of a watch or for a fence."""
         return not (self._closed or self._starts.pending or self._fence.abandoned)
+
+    def seek_leader(self) -> None:
+        """From now on, prefer the leader's own address to a node that forwards."""
+        self.bind(asyncio.get_running_loop())
+        if not self.nodes.topology.wants_leader:
+            self.nodes.topology.wants_leader = True
+            self.nodes.reconsider()
 
     def waiting(self) -> contextlib.AbstractContextManager[object]:
         """Inside of it something waits for the cluster; the application is told why."""
@@ -484,7 +497,7 @@ class Caller:
         raise _final(cause, failed.answer, method.name, kind, unknown=unknown, fault=self._fault(deadline))
 
     def _goes_to_leader(self, kind: CallKind, *, prefer_leader: bool) -> bool:
-        return prefer_leader and (self._reads_at_leader or kind in (CallKind.WRITE, CallKind.RENEWAL))
+        return prefer_leader and (self._reads_at_leader or kind in (CallKind.WRITE, CallKind.RENEWAL, CallKind.CACHE))
 
     async def _goes_on(self, name: str, retry: Retry, failed: _Failures, deadline: Deadline) -> bool:
         """Whether a failed attempt is followed by another; returns when that one is due."""
@@ -638,6 +651,8 @@ class Caller:
                 connection.retire()
         pool.address.answered(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
         if is_plain_success(reply):
+            if connection.node_id != self.informants.latest and kind is not CallKind.LOCAL:
+                self.informants.switch_to(connection.node_id)
             return reply
         if reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False:
             text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kvorum_client._connections.pool import NodePool
 
 _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
+_AT_LEADER: Final = (CallKind.WRITE, CallKind.CACHE)
 
 
 class DirectCaller(Caller):
@@ -71,7 +72,7 @@ class DirectCaller(Caller):
             return None
         if self._starts.pending or self._fence.abandoned or self._throttle.refusal:
             return None
-        at_leader = kind is CallKind.WRITE or (self._reads_at_leader and options.get("prefer_leader", True))
+        at_leader = kind in _AT_LEADER or (self._reads_at_leader and options.get("prefer_leader", True))
         return self.nodes.ready(now, prefer_leader=at_leader)
 
     def _call_on_line(
@@ -135,6 +136,8 @@ class DirectCaller(Caller):
         else:
             line.connection.heard_at = answered = monotonic()
             pool.address.answered(now, answered, read=kind is not CallKind.WRITE)
+            if line.connection.node_id != self.informants.latest:
+                self.informants.switch_to(line.connection.node_id)
             held.clear()  # another thread may have the line before this one is interrupted
             pool.lines.give_back(line)
         if name not in NOTHING_NEW:

@@ -229,6 +229,9 @@ class Watch:
         events = [event for event in reply.events if event.version > self._position]
         self._position = max(reply.resume_version, self._position)
         self._caller.news += bool(events)
+        informant = None if self._connection is None else self._connection.node_id
+        if events and informant != self._caller.informants.latest:
+            self._caller.informants.switch_to(informant)
         if events and self._connection is not None:
             self._caller.nodes.topology.changed(self._connection.node_id, self._loop.time())
         if not self._is_polled:
@@ -313,9 +316,8 @@ class Watch:
 
     async def _dial(self, avoid: set[str]) -> WatchConnection:
         nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)
-        if self._at_leader and not nodes.topology.wants_leader:
-            nodes.topology.wants_leader = True
-            nodes.reconsider()
+        if self._at_leader:
+            self._caller.seek_leader()
         pool = await nodes.choose(avoid, deadline, prefer_leader=self._at_leader)
         self.endpoint, target = pool.endpoint, nodes.leader if nodes.topology.leads else ""
         connection = await pool.connect(deadline)

@@ -104,7 +104,7 @@ class Topology:
         self.leads = False
         """Whether the target is believed to be the leader itself."""
         self.wants_leader = False
-        """Whether a watch has asked for the leader itself. No other node can forward a watch."""
+        """Whether a watch or the cache has asked for the leader itself. No other node can forward a watch."""
         self._usual_s = 0.0
         """How long the fastest address takes to answer. A distant client must wait that much longer for every node."""
         self._excuse_s = 0.0

@@ -196,7 +196,7 @@ class Node:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
             self.scaler = Scaler(settings, settings.pod, api, loop, monotonic, random.Random())
         self.scheduler = Scheduler(monotonic, loop.call_soon)
-        self.consensus, self.cluster, self.routing = connect_rooms(
+        self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
             self._dependencies(),
             self.executor,
@@ -215,6 +215,7 @@ class Node:
             on_defect=self._defect,
             logger=self._logger,
         )
+        self.server.edge.cache = self.cache
         self.consensus.health.on_aside = self.server.step_aside
 
     def _open_files(self, undo: ExitStack) -> None:
@@ -630,6 +631,7 @@ def _routing_settings(settings: Settings) -> RoutingSettings:
         follower_writes=settings.routing.follower_writes,
         leader_wait_s=settings.leader_wait_s,
         future_version_wait_s=settings.future_version_wait_s,
+        cache_bytes=settings.cache.max_bytes,
     )
 
 

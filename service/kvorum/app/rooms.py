@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
+from kvorum.cache.service import CacheService
 from kvorum.cluster.cluster import Cluster
 from kvorum.consensus.consensus import Consensus
 from kvorum.routing.manager import RoutingManager
@@ -24,6 +25,7 @@ class Rooms(NamedTuple):
     consensus: Consensus
     cluster: Cluster
     routing: RoutingManager
+    cache: CacheService
 
 
 def connect_rooms(
@@ -54,4 +56,7 @@ def connect_rooms(
         randomness=dependencies.randomness,
         logger=dependencies.logger,
     )
-    return Rooms(consensus, cluster, RoutingManager(routing, consensus, executor, dependencies.clock))
+    cache = CacheService(consensus, dependencies, routing.cache_bytes, redirects=routing.follower_writes == "redirect")
+    cluster.peers.handlers |= cache.handlers
+    consensus.after_tick.append(cache.tick)
+    return Rooms(consensus, cluster, RoutingManager(routing, consensus, executor, dependencies.clock), cache)

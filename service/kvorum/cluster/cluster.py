@@ -77,7 +77,7 @@ class Cluster:
         consensus = self._consensus
         for _, configuration in consensus.entrance.recovered_configurations:
             self._check_place(configuration)
-        consensus.after_tick = self._tick
+        consensus.after_tick.append(self._tick)
         consensus.start()
         self._standing.listens = self._links is not None and self._standing.is_sole_voter
         if self._links is not None:

@@ -107,6 +107,7 @@ class Peers:
             applies=NEWEST,
             allows=consensus.settings.cluster_version_max,
             algorithm=consensus.settings.algorithm,
+            has_cache=frames.CACHE in self.handlers,
         )
 
     def admit(self, greeting: Greeting, *, stream: bool = False) -> str | None:

@@ -328,6 +328,13 @@ class Quota(Section):
     """Share of the data volume that store and log may use together."""
 
 
+class Cache(Section):
+    """The memory cache, which only the leader fills."""
+
+    max_bytes: Annotated[int, Field(ge=0, le=1024 * 1024 * _MIB)] = limits.CACHE_BYTES_MAX
+    """Of all caches together; 0 refuses their calls."""
+
+
 class Limits(Section):
     """What one request may ask for (contract sections 1.3 and 9)."""
 
@@ -407,6 +414,7 @@ class Settings(BaseModel):
     restore: Restore = Restore()
     wal: Wal = Wal()
     quota: Quota = Quota()
+    cache: Cache = Cache()
     limits: Limits = Limits()
     mvcc: Mvcc = Mvcc()
     expiry: Expiry = Expiry()

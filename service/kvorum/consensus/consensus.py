@@ -109,8 +109,8 @@ class Consensus:
         """Applied index and reads, as of the last tick."""
         self._forget_at = 0.0
         self._stopped = False
-        self.after_tick: Callable[[float], None] = lambda _: None
-        """Called a few times a second; `cluster` follows the members in it."""
+        self.after_tick: list[Callable[[float], None]] = []
+        """Called a few times a second, for the packages above this one."""
         self._takers: dict[int, Callable[[NodeId, bytes], None]] = {
             frames.FORWARD: self.proposals.forward_received,
             frames.FORWARD_REPLY: self.proposals.forward_reply_received,
@@ -281,7 +281,8 @@ class Consensus:
             self.renewals.expire(now)
             self.applier.tick(now)
             self.snapshots.tick(now)
-            self.after_tick(now)
+            for tick in self.after_tick:
+                tick(now)
         if now < self._taken_over_at:
             return TAKE_OVER_TICK_S
         timings = self.settings.timings

@@ -107,6 +107,9 @@ them must fit into the queue of one."""
 PEER_FRAME_BYTES_MAX = ENTRY_BYTES_MAX + APPEND_BYTES_MAX
 """Largest frame a peer accepts: one oversized entry plus what the batch already held."""
 
+CACHE_BYTES_MAX = 128 * 1024 * 1024
+"""What the memory caches of a node hold together, by default: it fits into the chart's request for memory."""
+
 PEER_QUEUE_BYTES_MAX = 64 * 1024 * 1024
 """Bytes waiting to leave for one peer; a peer that is slower loses its link, not the leader's memory."""
 

@@ -288,6 +288,8 @@ class Greeting:
     """Highest one to which its operator lets the cluster rise."""
     algorithm: str = DEFAULT
     """The consensus algorithm with which it runs."""
+    has_cache: bool = False
+    """Whether it takes the frames of the memory cache."""
 
     @property
     def holds_nothing(self) -> bool:

@@ -31,6 +31,7 @@ HANDSHAKE_HEADER: Final = struct.Struct(">8sBBHI")
 """Magic, protocol version, `HandshakeKind`, body length, CRC-32 of the body started from the kind."""
 HANDSHAKE_HEADER_BYTES: Final = HANDSHAKE_HEADER.size
 HANDSHAKE_BODY_BYTES_MAX: Final = 4096
+_HAS_CACHE: Final = 1
 """A greeting has about 100 bytes; anything much longer is not a greeting."""
 
 _GREETING: Final = struct.Struct(">16s16sIQHH")
@@ -163,7 +164,8 @@ def encode_greeting(greeting: Greeting) -> bytes:
     position = _POSITION.pack(*greeting.position, greeting.process)
     algorithm = greeting.algorithm.encode()
     versions = _VERSIONS.pack(greeting.applies, greeting.allows)
-    return head + endpoint + version + position + versions + bytes([len(algorithm)]) + algorithm
+    features = bytes([_HAS_CACHE]) if greeting.has_cache else b""
+    return head + endpoint + version + position + versions + bytes([len(algorithm)]) + algorithm + features
 
 
 def decode_greeting(body: bytes) -> Greeting:
@@ -194,7 +196,9 @@ def decode_greeting(body: bytes) -> Greeting:
         end += _VERSIONS.size
         if len(body) == end:
             return known
-        return replace(known, algorithm=body[end + 1 : end + 1 + body[end]].decode())
+        start, end = end + 1, end + 1 + body[end]
+        features = body[end] if len(body) > end else 0
+        return replace(known, algorithm=body[start:end].decode(), has_cache=bool(features & _HAS_CACHE))
     except (struct.error, UnicodeDecodeError) as error:
         msg = f"greeting cannot be read: {error}"
         raise RemoteError(msg) from None

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.limits import CACHE_BYTES_MAX
 from kvorum.core.operations import Consistency
 from kvorum.routing.catching_up import CatchingUp
 
@@ -47,6 +48,7 @@ class RoutingSettings:
     follower_writes: str = "forward"
     leader_wait_s: float = 4.0
     future_version_wait_s: float = 2.0
+    cache_bytes: int = CACHE_BYTES_MAX
 
 
 class VersionGate(Protocol):

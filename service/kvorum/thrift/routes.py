@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.thrift.adapter import (  # noqa: F401
     batches,
+    cache,
     commits,
     fence,
     identity,

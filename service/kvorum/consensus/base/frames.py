@@ -53,6 +53,9 @@ CLOCK_REPLY: Final = 31
 VITALS: Final = 32
 """How long the sender waits for what, and whether it is sick; asks the receiver for the same."""
 VITALS_REPLY: Final = 33
+CACHE: Final = 34
+"""A request of a follower's client for the memory cache; `cache.frames` has its form."""
+CACHE_REPLY: Final = 35
 MEMBERS_REQUEST: Final = b'{"stream": "members"}'
 """Request for a stream of one item: the MEMBERS frame of this moment, confirmed by a quorum."""
 

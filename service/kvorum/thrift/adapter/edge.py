@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.service_accounts import ServiceAccounts
     from kvorum.thrift.adapter.aside import Aside
-    from kvorum.thrift.adapter.ports import AppliedState, Routing
+    from kvorum.thrift.adapter.ports import AppliedState, Cache, Routing
     from kvorum.thrift.settings import ThriftSettings
 
 PARSING_SLICES: Final = 10
@@ -36,6 +36,9 @@ PARSING_SLICES: Final = 10
 
 class Edge:
     """The surroundings of all calls of one node; built once by the server."""
+
+    cache: Cache
+    """Set by whoever connects the node's parts."""
 
     def __init__(
         self,

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
+    from kvorum.cache.requests import Pending, Request
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
@@ -55,6 +56,14 @@ class Routing(Protocol):
 
     def report(self) -> NodeReport:
         """What this node knows of itself and its peers."""
+        ...
+
+
+class Cache(Protocol):
+    """What the edge needs of `cache.service.CacheService`."""
+
+    def ask(self, request: Request, pending: Pending, deadline: float) -> None:
+        """Take one request; tells ``pending`` exactly once, perhaps before it returns."""
         ...
 
 

@@ -99,6 +99,23 @@ def place_reply(seqid: bytes, lease_id: int, ttl_ms: int, place: int, *, first: 
     return b"".join((head, seqid, at_id, _i64(lease_id), at_ttl, _i64(ttl_ms), at_place, _i64(place), tail))
 
 
+_CACHE_HEAD, _CACHE_LIST, _CACHE_TAIL = _cut(
+    encode_reply("cacheGet", _SEQID, {"results": [], "success": True}), _SEQID, b"\x0c" + _u32(0)
+)
+_NOT_FOUND: Final = b"\x02\x00\x01\x00\x00"
+_FOUND: Final = b"\x02\x00\x01\x01\x0b\x00\x02"
+"""A struct Found, up to the length of its value."""
+
+
+def cache_values_reply(seqid: bytes, values: Sequence[bytes | None]) -> bytes:
+    """Reply of cacheGet with values."""
+    parts = [_CACHE_HEAD, seqid, _CACHE_LIST, b"\x0c", _u32(len(values))]
+    for value in values:
+        parts += (_NOT_FOUND,) if value is None else (_FOUND, _u32(len(value)), value, b"\0")
+    parts.append(_CACHE_TAIL)
+    return b"".join(parts)
+
+
 class RangeTemplate:
     """Reply of getRange or snapshotGetRange around pairs that the caller encodes with `encode_pair`."""
 

@@ -1,0 +1,107 @@
+"""
+The calls of the memory cache, on bytes (docs/contract.md section 3.10). Any thread may make them.
+
+Two rules keep the cache from giving a program an older value than the program knows of:
+
+- Each write names the writes that were given up before it, and the leader excludes those.
+- After an answer from another node, the next read has a quorum confirm the leader. That node may know a newer one.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._base.inline import on_loop
+from kvorum_client._calls.sessions import Sessions
+from kvorum_client.errors import NotOfferedError, UnavailableError
+from kvorum_idl._cache import ABANDONED_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum_client._calls.calls import Caller
+
+EPOCHS_MAX: Final = 5
+"""How many leaders one write may meet."""
+
+_STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
+_NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
+
+
+class CacheCalls:
+    """Those of one client."""
+
+    def __init__(self, caller: Caller, consistency: str | None, new_client_id: Callable[[], bytes]) -> None:
+        self._caller = caller
+        self._is_strict = (consistency or "").lower() in _STRICT_LEVELS
+        self._lanes = Sessions(new_client_id)
+        self._epoch = 0
+        self._abandoned: dict[bytes, None] = {}
+        """The identities of writes that may still take effect."""
+        self._confirmed_switches = -1
+        """The caller's `Informants.switches` before the latest read that a quorum has confirmed."""
+
+    async def read(self, method: str, fields: dict[str, object]) -> Any:
+        """Make a call of cacheGet or cacheKeys."""
+        informants = self._caller.informants
+        switches = informants.switches
+        if switches == self._confirmed_switches and not self._is_strict:
+            reply = await self._call(method, fields)
+            if informants.switches == switches:
+                return reply
+            switches = informants.switches
+        reply = await self._call(method, fields | {"consistency": "read_index"})
+        self._confirmed_switches = switches
+        return reply
+
+    async def write(self, fields: dict[str, object]) -> Any:
+        """Make a call of cacheWrite, which takes effect once at most."""
+        abandoned = [*self._abandoned]
+        while len(abandoned) > ABANDONED_MAX:
+            nothing: dict[str, object] = {"cache": fields["cache"], "type": "DELETE", "keys": []}
+            await self._write(nothing, abandoned[:ABANDONED_MAX])
+            del abandoned[:ABANDONED_MAX]
+        return await self._write(fields, abandoned)
+
+    async def _write(self, fields: dict[str, object], abandoned: list[bytes]) -> Any:
+        lane, request_id = self._lanes.borrow()
+        identity = {"client_id": lane.client_id, "request_id": request_id, "abandoned": b"".join(abandoned) or None}
+        try:
+            reply = await self._in_the_epoch(fields | identity)
+        except BaseException:
+            self._abandon(lane.client_id, request_id)
+            raise
+        finally:
+            self._lanes.give_back(lane)
+        for excluded in abandoned:
+            self._abandoned.pop(excluded, None)
+        return reply
+
+    def _abandon(self, client_id: bytes, request_id: int) -> None:
+        """To exclude a write is to exclude the earlier ones of its client id. So an outage adds one for each thread."""
+        self._abandoned[client_id + request_id.to_bytes(8)] = None
+        if request_id:
+            self._abandoned.pop(client_id + (request_id - 1).to_bytes(8), None)
+
+    async def _in_the_epoch(self, fields: dict[str, object]) -> Any:
+        for _ in range(EPOCHS_MAX):
+            reply = await self._call("cacheWrite", fields | {"epoch": self._epoch}, retry_unknown=True, fenced=False)
+            if reply.new_epoch is None:
+                return reply
+            self._epoch = reply.new_epoch
+        text = f"the cache has had {EPOCHS_MAX} leaders during one write"
+        raise UnavailableError(text)
+
+    async def _call(self, method: str, fields: dict[str, object], **options: bool) -> Any:
+        if not self._caller.nodes.topology.wants_leader:
+            await on_loop(self._seek_leader())
+        try:
+            return await self._caller.call(method, fields, **options)
+        except Exception as problem:
+            if isinstance(problem, NotOfferedError) or isinstance(problem.__cause__, NotOfferedError):
+                raise NotOfferedError(_NEEDS_UPGRADE) from problem
+            raise
+
+    async def _seek_leader(self) -> None:
+        """A follower forwards each call, so the leader's own address is worth a connection."""
+        self._caller.seek_leader()

@@ -1,0 +1,173 @@
+"""
+All caches of a node, and how they share its memory. Times are milliseconds since 1970.
+
+A cache that exceeds its own budget evicts its own entries. If all together exceed the node's limit, the largest cache
+evicts. So no cache falls below an equal share because of the others.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from kvorum.cache.cache import Cache
+from kvorum.cache.requests import Kind, Reply
+from kvorum.cache.table import Table
+from kvorum_idl.values import BEHIND_ALL
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kvorum.cache.requests import Request
+    from kvorum.core.errors import Refusal
+
+CACHES_MAX: Final = 256
+"""Each cache has series of metrics, and 40 kB that no budget counts. A further one stores nothing."""
+
+IDLE_MS: Final = 3_600_000
+"""A cache that nobody has used for this long has no share, and gives its place to a new cache."""
+
+EVICTIONS_MAX: Final = 128
+"""Of one step: about a millisecond."""
+
+SWEPT_KEYS: Final = 500
+"""One step of the sweep looks at so many keys for expired entries: a quarter of a millisecond."""
+
+_STORING: Final = frozenset({Kind.SET, Kind.ADD, Kind.INCREMENT_OR_ADD})
+"""These kinds can make an entry, so they make their cache and set its budget."""
+
+
+class Caches:
+    """See the module text."""
+
+    def __init__(self, max_bytes: int) -> None:
+        self.max_bytes = max_bytes
+        self.by_name: dict[bytes, Cache] = {}
+        self._discarded: list[Table] = []
+        """Tables that were cleared. Freeing them takes steps, and until then their bytes count."""
+        self._sweep: Iterator[tuple[Table, bytes]] = iter(())
+        self._nothing = Cache(max_bytes=0)
+        """Stands in for a cache that does not exist: it finds nothing, and drops every value."""
+
+    @property
+    def bytes(self) -> int:
+        """What all entries count."""
+        live = sum(cache.table.bytes for cache in self.by_name.values())
+        return live + sum(table.bytes for table in self._discarded)
+
+    def read(self, request: Request, now: float) -> Reply:
+        """Do a request that only reads."""
+        cache = self.by_name.get(request.cache, self._nothing)
+        cache.used_at = now
+        if request.kind == Kind.GET:
+            return cache.get(request.keys, now)
+        if request.kind == Kind.PEEK:
+            return cache.peek(request.keys, now)
+        prefix, cursor = request.keys
+        return cache.keys(prefix, cursor, now)
+
+    def write(self, request: Request, now: float) -> Reply | Refusal:
+        """Do a write. `make_room` must follow."""
+        if request.kind == Kind.CLEAR:
+            self._clear(request.cache)
+            return Reply()
+        cache = self._open(request, now) if request.kind in _STORING else self.by_name.get(request.cache, self._nothing)
+        cache.used_at = now
+        return cache.write(request, now)
+
+    def _open(self, request: Request, now: float) -> Cache:
+        cache = self.by_name.get(request.cache)
+        if cache is None:
+            if len(self.by_name) >= CACHES_MAX and not self._close_one(now):
+                return self._nothing
+            cache = self.by_name[request.cache] = Cache(self.max_bytes)
+        cache.max_bytes = min(request.max_bytes or self.max_bytes, self.max_bytes)
+        cache.max_entries = request.max_entries or math.inf
+        return cache
+
+    def _close_one(self, now: float) -> bool:
+        """Forget a cache that is empty or idle; returns whether there was one."""
+        for name, cache in self.by_name.items():
+            if not cache.table.entries or now - cache.used_at > IDLE_MS:
+                self._discard(cache)
+                del self.by_name[name]
+                return True
+        return False
+
+    def _clear(self, name: bytes) -> None:
+        for other, cache in self.by_name.items():
+            if name <= other < name + BEHIND_ALL:
+                self._discard(cache)
+
+    def _discard(self, cache: Cache) -> None:
+        if cache.table.entries:
+            self._discarded.append(cache.table)
+            cache.table = Table()
+
+    def forget(self) -> None:
+        """Forget all caches."""
+        for cache in self.by_name.values():
+            self._discard(cache)
+        self.by_name, self._sweep = {}, iter(())
+
+    # --- work in steps ---
+
+    def make_room(self, name: bytes, now: float) -> tuple[bool, int]:
+        """Take one step towards the budget of this cache and the node's limit: whether both hold, and the evictions."""
+        cache = self.by_name.get(name, self._nothing)
+        if cache.exceeds_budget:
+            return False, self._evict_for_budget(cache, now)
+        excess = self.bytes - self.max_bytes
+        if excess <= 0:
+            return True, 0
+        if self._discarded:
+            self.free_discarded()
+            return False, 0
+        victim = max(self.by_name.values(), key=lambda each: self._claim_of(each, now))
+        evicted = self._evict_down_to(victim, max(0, victim.table.bytes - excess), now)
+        return False, evicted if victim is cache else 0
+
+    @staticmethod
+    def _claim_of(cache: Cache, now: float) -> tuple[bool, int]:
+        """The cache with the highest one evicts for the node's limit."""
+        is_idle = cache.table.entries > 0 and now - cache.used_at > IDLE_MS
+        return is_idle, cache.table.bytes
+
+    @staticmethod
+    def _evict_for_budget(cache: Cache, now: float) -> int:
+        evicted = 0
+        for _ in range(EVICTIONS_MAX):
+            if not cache.exceeds_budget:
+                break
+            evicted += cache.evict(now)
+        return evicted
+
+    @staticmethod
+    def _evict_down_to(cache: Cache, size: int, now: float) -> int:
+        evicted = 0
+        for _ in range(EVICTIONS_MAX):
+            if cache.table.bytes <= size:
+                break
+            evicted += cache.evict(now)
+        return evicted
+
+    def free_discarded(self) -> bool:
+        """Free a part of what was cleared; returns whether more is left."""
+        if self._discarded and not self._discarded[-1].free_a_shard():
+            self._discarded.pop()
+        return bool(self._discarded)
+
+    def sweep(self, now: float) -> None:
+        """Look at the next few entries, and delete those that have expired."""
+        looked_at = 0
+        for table, key in islice(self._sweep, SWEPT_KEYS):
+            table.find(key, now)
+            looked_at += 1
+        if looked_at < SWEPT_KEYS:
+            self._sweep = self._all_keys()
+
+    def _all_keys(self) -> Iterator[tuple[Table, bytes]]:
+        for table in [cache.table for cache in self.by_name.values() if cache.table.entries]:
+            for key in table.walk():
+                yield table, key

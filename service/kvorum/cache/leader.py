@@ -1,0 +1,213 @@
+"""
+The leader's side of the cache: why it may miss, but never lies (docs/design.md#the-memory-cache).
+
+- Entries belong to one leadership, which begins without any. So none outlives a write that another leader has done.
+- A write is answered after a quorum has confirmed the leadership. So no other leader can hold an older value.
+- A read is answered if a quorum has confirmed the leadership since it came, or for a plain read a moment before.
+"""
+
+from __future__ import annotations
+
+import math
+from itertools import count
+from typing import TYPE_CHECKING, Final
+
+from kvorum.cache.caches import Caches
+from kvorum.cache.outcomes import Outcomes
+from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
+from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.machine import Role
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator, Iterator
+
+    from kvorum.cache.requests import Pending, Request
+    from kvorum.consensus.base.settings import Dependencies
+    from kvorum.consensus.consensus import Consensus
+
+STALE_S: Final = 0.25
+"""A plain read relies on a confirmation that began less than this long ago. The guarantees name this time."""
+
+_LEADER_CHANGED: Final = Refusal(ErrorCode.UNAVAILABLE, "the leader has changed, and its cache is empty; retry")
+_NO_TIME: Final = Refusal(ErrorCode.OVERLOADED, "the cache had no time for this request; back off and retry")
+_UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this write to the cache in time; retry")
+
+
+class Leader:
+    """See the module text. Every node has one, which is empty while the node does not lead."""
+
+    def __init__(self, consensus: Consensus, dependencies: Dependencies, max_bytes: int) -> None:
+        self.caches = Caches(max_bytes)
+        self._standing = consensus.standing
+        self._reads = consensus.reads
+        self._clock = consensus.clock
+        self._wall_ms = dependencies.wall_ms
+        self._scheduler = dependencies.scheduler
+        self._epoch = consensus.nonce >> 2
+        """Epochs count on from a random number, so those of two processes differ."""
+        self._term = 0
+        """The leadership that the entries belong to; 0 if there is none."""
+        self._outcomes = Outcomes(self._new_epoch)
+        self._confirmed_at = -math.inf
+        """When the latest round began that has confirmed this leadership."""
+        self._is_freeing = False
+
+    def _new_epoch(self) -> int:
+        self._epoch += 1
+        return self._epoch
+
+    # --- leadership ---
+
+    def leads(self) -> bool:
+        """Whether this node serves the cache, as far as it knows. A single node does so on a full disk too."""
+        standing = self._standing
+        if not (standing.may_serve or standing.only_reads):
+            return False
+        if standing.term != self._term:
+            self._forget()
+            self._term = standing.term
+        return True
+
+    def _leads_in(self, term: int) -> bool:
+        return self.leads() and self._term == term
+
+    def _forget(self) -> None:
+        self.caches.forget()
+        self._outcomes = Outcomes(self._new_epoch)
+        self._term, self._confirmed_at = 0, -math.inf
+
+    def tick(self) -> None:
+        """Give memory back: of a leadership that has ended, of what was cleared, and of expired entries."""
+        machine = self._standing.machine
+        if self._term and (machine is None or machine.role != Role.LEADER or machine.term != self._term):
+            self._forget()
+        if self.caches.by_name:
+            self.caches.sweep(self._wall_ms())
+        if not self._is_freeing and self.caches.free_discarded():
+            self._is_freeing = True
+            self._scheduler.add(_Job(self._free_discarded(), self._scheduler.add))
+
+    def _free_discarded(self) -> Iterator[None]:
+        while self.caches.free_discarded():
+            yield
+        self._is_freeing = False
+
+    # --- requests ---
+
+    def serve(self, request: Request, pending: Pending, deadline: float) -> None:
+        """Take a request, while `leads` is true."""
+        if request.kind >= FIRST_WRITE:
+            self._run(self._write(request, pending, deadline, self._term), request)
+        elif request.is_strict or self._clock() - self._confirmed_at >= STALE_S:
+            self._confirm(lambda: self._read(request, pending), pending.refused, deadline)
+        else:
+            self._read(request, pending)
+
+    def _run(self, steps: Iterator[None], request: Request) -> None:
+        """Begin work of one key at once. All other work shares the time of long reads."""
+        job = _Job(steps, self._scheduler.add)
+        if len(request.keys) == 1:
+            job.proceed()
+        else:
+            self._scheduler.begin(job)
+
+    def _read(self, request: Request, pending: Pending) -> None:
+        if len(request.keys) == 1:
+            pending.replied(self.caches.read(request, self._wall_ms()))
+        else:
+            self._run(self._read_many(request, pending, self._term), request)
+
+    def _read_many(self, request: Request, pending: Pending, term: int) -> Iterator[None]:
+        if self._leads_in(term):
+            pending.replied(self.caches.read(request, self._wall_ms()))
+        else:
+            pending.refused(_LEADER_CHANGED)
+        yield from ()
+
+    def _write(self, request: Request, pending: Pending, deadline: float, term: int) -> Iterator[None]:
+        """Wait for room, write, and make room again. So the limits are never exceeded by more than one request."""
+        if request.kind not in (Kind.DELETE, Kind.CLEAR):
+            while not self.caches.make_room(request.cache, self._wall_ms())[0] and self._clock() < deadline:
+                yield
+        if self._clock() >= deadline or not self._leads_in(term):
+            pending.refused(_NO_TIME if self._leads_in(term) else _LEADER_CHANGED)
+            return
+        outcome = self._outcomes.known(request)
+        if outcome is None:
+            outcome = self.caches.write(request, self._wall_ms())
+            self._outcomes.note(request, outcome)
+        if isinstance(outcome, Reply) and outcome.new_epoch:
+            pending.replied(outcome)
+            return
+        evicted = yield from self._evict(request.cache, deadline)
+        self._acknowledge(outcome, evicted, pending, deadline, term)
+
+    def _evict(self, name: bytes, deadline: float) -> Generator[None, None, int]:
+        """Gives how many entries this cache has lost. Two steps do for most writes, and need no turn of their own."""
+        total = 0
+        for step in count():
+            has_room, evicted = self.caches.make_room(name, self._wall_ms())
+            total += evicted
+            if has_room or self._clock() >= deadline:
+                break
+            if step:
+                yield
+        return total
+
+    def _acknowledge(
+        self, outcome: Reply | Refusal, evicted: int, pending: Pending, deadline: float, term: int
+    ) -> None:
+        def confirmed() -> None:
+            if isinstance(outcome, Refusal):
+                pending.refused(outcome)
+            else:
+                pending.replied(outcome._replace(evicted=evicted) if evicted else outcome)
+
+        if self._leads_in(term):
+            self._confirm(confirmed, lambda _: pending.refused(_UNCONFIRMED), deadline)
+        else:
+            pending.refused(_UNCONFIRMED)
+
+    def _confirm(self, confirmed: Callable[[], None], refused: Callable[[Refusal], None], deadline: float) -> None:
+        """Have a quorum confirm that this leadership has lasted until now. Reads of the store share the round."""
+        term, now = self._term, self._clock()
+
+        def answered() -> None:
+            # Safety: the round may have confirmed the next leader, whose entries are others.
+            if self._leads_in(term):
+                self._confirmed_at = max(self._confirmed_at, now)
+                confirmed()
+            else:
+                refused(_LEADER_CHANGED)
+
+        if self._standing.has_peers:
+            self._reads.ask(Waiting(answered, refused), now, deadline)
+        else:
+            answered()
+
+
+class Waiting:
+    """Two functions as a `core.ports.PendingRead`."""
+
+    __slots__ = ("refused", "serve")
+
+    def __init__(self, serve: Callable[[], None], refused: Callable[[Refusal], None]) -> None:
+        self.serve = serve
+        self.refused = refused
+
+
+class _Job:
+    """Steps as a `consensus.loop.scheduler.Job`."""
+
+    __slots__ = ("_again", "_steps", "used_s")
+
+    def __init__(self, steps: Iterator[None], again: Callable[[_Job], None]) -> None:
+        self._steps = steps
+        self._again = again
+        self.used_s = 0.0
+
+    def proceed(self) -> None:
+        """Take the next step."""
+        for _ in self._steps:
+            self._again(self)
+            return
