@@ -13,7 +13,7 @@ from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio import isolation
-from kvorum_client.database._aio.url import Resolved
+from kvorum_client.database._aio.url import Address, Resolved, parse_again
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 __all__ = [
     "PAUSE_S",
     "PAUSE_S_MAX",
+    "Address",
     "Inspector",
     "Outage",
     "Resolved",
@@ -31,6 +32,7 @@ __all__ = [
     "log_thread",
     "note_served",
     "outlasted",
+    "parse_again",
     "pass_on",
     "transaction_beside",
     "writes_in",

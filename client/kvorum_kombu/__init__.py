@@ -1,5 +1,5 @@
 """
-Teaches kombu the URLs of kvorum.
+Teaches kombu the URLs of kvorum. A program that uses kombu without Celery writes ``import kvorum_kombu``.
 
 kombu has no entry point for transports, so it loads this module as a serializer that can neither encode nor decode.
 Every program with kombu and kvorum installed does that. So this module imports nothing of kvorum, and leaves all other
@@ -24,7 +24,10 @@ _TAKEN_FOR_A_HOST: Final = re.compile(
 def shown(url: str) -> str:
     """The URL without options and without a login. kvorum refuses a token in either place, but users try both."""
     url = re.sub(r"^(?=file:|memory:)", "kvorum+", url)  # Celery and kombu cut that off
-    return re.sub(r"//.*@", "//", url).partition("?")[0]
+    place = re.split(r"[?]|[,;&\s]\w+=|(?<=//):(?!.*@)", url)[0]
+    if "@" in url[len(place) :]:  # a password with one of those signs, or an option with an @
+        return re.sub(r"(?s)//.*", "//", place)
+    return re.sub(r"(?s)//.*@", "//", place)
 
 
 def _teach() -> None:

@@ -8,17 +8,22 @@ from typing import Final
 
 MASK: Final = "***"
 
-_SECRET_NAME: Final = r"(?:pass|pwd|token|secret|auth|credential|signature|(?:api|access|private)[_-]?key|\bkey\b)"
+_TELLING_WORD: Final = r"(?:pass|pwd|token|secret|auth|credential|signature|(?:api|access|private)[_-]?key|\bkey\b)"
 _SECRET_OPTION: Final = re.compile(
-    rf"""{_SECRET_NAME}[\w-]{{0,40}}(?<!_file)(?:\s*=|%3D|["']\s*:|: )\s*(.+)""", re.IGNORECASE | re.DOTALL
+    rf"""{_TELLING_WORD}[\w-]{{0,40}}(?<!_file)(?:\s*=|%3D|["']\s*:|: )\s*(.+)""", re.IGNORECASE | re.DOTALL
 )
 """Such as ``?password=...``. The value runs to the end of the text, because it may have any character."""
 
 _CUT_LOGIN: Final = re.compile(r"://(?::|[^/:@\[\s,;]+:(?!\d+(?![\w%])|//))(.+)", re.DOTALL)
 """A password where the port belongs: a file of variables has cut the URL at a ``#``, or the ``@`` is escaped."""
 
-_DIRECTORY: Final = re.compile(r"(?:kvorum\+)?file:(?!//[^/.])[^:]*")
-"""Its path may have an ``@``, which ends no login."""
+_TOKEN: Final = re.compile(r"kvorum_[\w-]{40,}|eyJ[\w-]+\.[\w.-]+")
+"""A token of kvorum or of Kubernetes, wherever it stands."""
+
+_WITHOUT_LOGIN: Final = re.compile(
+    r"(?:(?:kvorum\+)?file:(?!//[^/.])|\.*/(?!/)|kvorums?://(?:[\w.-]+(?::\d+)?,)*[\w.-]+(?::\d+)?[/?])[^:]*"
+)
+"""A path, or a URL whose hosts are complete. An ``@`` in the rest ends no login."""
 
 
 def hide_secrets(value: object) -> str:
@@ -55,9 +60,10 @@ def _hidden(text: str) -> str:
 
 def _secrets_in(text: str) -> Iterator[tuple[int, int]]:
     """Where each secret begins and ends."""
+    yield from (token.span() for token in _TOKEN.finditer(text))
     if option := _SECRET_OPTION.search(text):
         yield option.span(1)
-    login_end = 0 if _DIRECTORY.fullmatch(text) else max(text.rfind("@"), 0)
+    login_end = 0 if _WITHOUT_LOGIN.fullmatch(text) else max(text.rfind("@"), 0)
     if login_end:
         # Up to the last @, since a password may have an @, a separator of lists, or a whole URL.
         scheme = re.match(r"[^@]*?(?<![\w:+.-])[a-zA-Z][\w+.-]*://", text)

@@ -16,6 +16,7 @@ import math
 import re
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.retry import Deadline
 from kvorum_client._base.times import LATENCY_CALLS as LATENCY_CALLS  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._base.times import SUSPECT_S, USUAL_REPLY_S
@@ -54,17 +55,21 @@ def split_endpoint(endpoint: str) -> tuple[str, int]:
     Raises:
         ValueError: The endpoint has neither form.
     """
-    scheme, separator, _ = endpoint.partition("://")
-    if separator:
-        text = f"endpoint {endpoint!r}: write host:port, without {scheme.strip()}://"
+    if "://" in endpoint:
+        shown = hide_secrets(endpoint)
+        text = f"endpoint {shown!r}: write host:port, without {shown.partition('://')[0].strip()}://"
+        raise ValueError(text)
+    if ":" in endpoint.rpartition("@")[0]:
+        text = f"endpoint {hide_secrets(endpoint)!r}: write host:port, without a login"
         raise ValueError(text)
     if _BETWEEN_ENDPOINTS.search(endpoint.strip()):
-        text = f"endpoint {endpoint!r} is more than one: separate endpoints by commas, in Python as items of a list"
+        shown = hide_secrets(endpoint)
+        text = f"endpoint {shown!r} is more than one: separate endpoints by commas, in Python as items of a list"
         raise ValueError(text)
     host, separator, port = endpoint.strip().rpartition(":")
     host = host.removeprefix("[").removesuffix("]")
     if not separator or not host or not port.isdigit() or not 0 < int(port) < 65536:
-        text = f"endpoint {endpoint!r} is not host:port"
+        text = f"endpoint {hide_secrets(endpoint)!r} is not host:port"
         raise ValueError(text)
     return host, int(port)
 

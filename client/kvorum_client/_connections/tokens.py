@@ -16,6 +16,7 @@ import ssl
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.errors import PermissionDeniedError
 from kvorum_idl._clock import monotonic
 
@@ -65,7 +66,7 @@ class Token:
         self._flaw = "it is empty"
         if not _may_be_token(self._text):
             self._text, self._flaw = "", _FLAW
-        self.source = f"the file {file}" if file is not None else "the program"
+        self.source = f"the file {hide_secrets(str(file))}" if file is not None else "the program"
         """Where the token comes from, for error messages."""
 
     @classmethod
@@ -116,7 +117,9 @@ class Token:
         """
         if not self._is_named or self.current():
             return
-        place = f"cannot read {self._file}" if self._file is not None else f"cannot use the token from {self.source}"
+        place = f"cannot use the token from {self.source}"
+        if self._file is not None:
+            place = f"cannot read {hide_secrets(str(self._file))}"
         text = f"{place}: {self._flaw}; it should hold the token that says who you are"
         raise PermissionDeniedError(text)
 

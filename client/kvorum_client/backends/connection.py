@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from kvorum_client._toolkit import Resolved, isolation
+from kvorum_client.backends._places import holds_database, settled, text_of
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
 from kvorum_client.toolkit import Bridge, values_of
@@ -19,6 +21,7 @@ T = TypeVar("T")
 Source: TypeAlias = str | Database | AsyncDatabase | None
 """A URL or an open database; None is the URL in KVORUM_URL."""
 
+_log: Final = logging.getLogger("kvorum")
 _databases: Final[dict[str | None, Database]] = {}
 _pinned: Final[set[str | None]] = set()
 _meanings: Final[dict[str, Resolved]] = {}
@@ -31,26 +34,37 @@ def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
     databases = _stand_ins[-1] if _stand_ins else _databases
     if (database := databases.get(url)) is None:
-        opened = connect(_in_memory_like(url) if _stand_ins and not isolation.is_on else _meaning_of(url))
+        opened = connect(_in_memory_like(url) if _stand_ins and not isolation.is_on else _settle(url))
         if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
     return database
 
 
-def _text_of(url: str | None) -> str:
-    return url or os.environ.get("KVORUM_URL", "")
-
-
 def _meaning_of(url: str | None) -> str | None:
-    return _meanings.get(_text_of(url), url)
+    return _meanings.get(text_of(url), url)
+
+
+def _settle(name: str | None) -> str | None:
+    """The URL to open for a shared database. From now on, the name keeps the place that is chosen here."""
+    meaning = _meaning_of(name)
+    if not isinstance(meaning, Resolved) or isolation.is_on or name in _databases:
+        return meaning
+    meaning = _meanings[text_of(name)] = settled(meaning, is_setting=name not in _pinned)
+    directory, first = meaning.address.directory, _meanings.get(meaning, meaning).address.directory
+    if holds_database(first) and not holds_database(directory):
+        text = "creating a database in %s, although the same relative URL has named the one in %s before"
+        _log.warning(text, directory, first)
+    return meaning
 
 
 def _note(url: str | None) -> str | None:
     """Keep the present meaning of a URL. Returns the URL, or a new name if its text has another meaning already."""
-    text = _text_of(url)
+    text = text_of(url)
     try:
         meaning = Resolved(text)
-    except ValueError:  # the first call raises it; tests need no valid URL
+    except ValueError as problem:  # the first call raises it; tests need no valid URL
+        if url and not _stand_ins:
+            _log.warning("a back end will fail at its first call: %s", str(problem))
         return url
     if _meanings.setdefault(text, meaning).address == meaning.address:
         return url
@@ -106,7 +120,7 @@ def open_urls() -> set[str | None]:
 def close_shared(url: str | None) -> None:
     """Close the shared database of a URL, unless a back end has pinned it; the next call opens it again."""
     if url not in _pinned and (database := _databases.pop(url, None)) is not None:
-        _meanings.pop(_text_of(url), None)
+        _meanings.pop(text_of(url), None)
         database.close()
 
 
@@ -145,7 +159,7 @@ class Connection:
     @property
     def _url(self) -> str | None:
         """Opens the same database again, from any working directory."""
-        return _meaning_of(self._name) if self.source is None or isinstance(self.source, str) else None
+        return _settle(self._name) if self.source is None or isinstance(self.source, str) else None
 
     @property
     def db(self) -> AsyncDatabase:

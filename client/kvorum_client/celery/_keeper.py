@@ -10,7 +10,7 @@ from importlib import import_module
 from pathlib import Path
 
 from kvorum_client import KvorumError, LeaseNotFoundError
-from kvorum_client.celery._urls import database
+from kvorum_client.celery._urls import database, for_other_process
 from kvorum_client.toolkit import Bridge
 from kvorum_idl._clock import monotonic, sleep
 
@@ -21,7 +21,7 @@ class Keeper:
     def __init__(self, url: str, lease: int, ttl: float) -> None:
         self.lease, self._posix = lease, import_module("posix")
         program = [sys.executable, "-m", __name__, str(os.getpid()), str(lease), str(ttl)]
-        environment = {**os.environ, "KVORUM_URL": url, "PYTHONPATH": os.pathsep.join(sys.path)}
+        environment = {**os.environ, "KVORUM_URL": for_other_process(url), "PYTHONPATH": os.pathsep.join(sys.path)}
         deaf = {signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT}  # a warm shutdown needs the keeper
         self._pid = self._posix.posix_spawn(sys.executable, program, environment, setsigmask=deaf)
 

@@ -7,6 +7,8 @@ import os
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import Resolved
+from kvorum_client.backends._places import absolute_url
 from kvorum_client.backends.connection import Connection
 from kvorum_client.toolkit import check_url
 from kvorum_kombu import shown
@@ -14,7 +16,7 @@ from kvorum_kombu import shown
 if TYPE_CHECKING:
     from kvorum_client.database import Database
 
-__all__ = ["SUBSPACE", "broker_url", "checked", "database", "shown"]
+__all__ = ["SUBSPACE", "broker_url", "checked", "database", "for_other_process", "shown"]
 
 SUBSPACE: Final = "kvorum.celery"
 _ONE_URL: Final = "give Celery one URL of kvorum, with commas between its hosts and no ';': kvorum://host1,host2/app"
@@ -50,6 +52,12 @@ def broker_url(client: Any) -> str:
 def database(url: str | None) -> Database:
     """Celery's subspace, with bytes as values. A process has one for each URL, and never closes it."""
     return _subspace(_connection(checked(url)).blocking)
+
+
+def for_other_process(url: str) -> str:
+    """A checked URL with absolute paths: a task may have changed the working directory."""
+    meaning = _connection(url)._url  # noqa: SLF001 - of this package
+    return absolute_url(meaning) if isinstance(meaning, Resolved) else url
 
 
 @functools.cache

@@ -143,6 +143,7 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
                 raise ValueError(msg)
             if re.match(r"\W*file:", url):
                 _import_server()
+            _ = app.connection._url  # noqa: SLF001 - chooses the directory, so that all forks inherit one choice
         else:
             _ = app.db
         if len(queues := [*dict.fromkeys(map(must_be_name, queues))]) > QUEUES_MAX:

@@ -16,6 +16,7 @@ from kvorum.cli.http_ports import end
 from kvorum.cli.output import note, print_json, usage_error
 from kvorum.cli.target import Target, cluster
 from kvorum_client._base.arguments import end_of_prefix
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.database._aio.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
@@ -222,7 +223,7 @@ def check_place(where: str | None, prefix: str | None) -> None:
     if where is None:
         return
     if "://" in where:
-        path = split(where).path.strip("/")
+        path = split(hide_secrets(where)).path.strip("/")
         usage_error(f"leave out the host: {path}" if path else "the URL names no part; --everything means all keys")
     if "*" in where:
         usage_error(
@@ -234,6 +235,8 @@ def check_place(where: str | None, prefix: str | None) -> None:
     for part in where.split("/"):
         if stray := stray_in(part):
             usage_error(f"{part!r} has {stray}: remove that, or write it as in a URL, such as %20 for a space")
+    if re.search("[,;]", where):
+        note(f"a grant takes no list: this one is for the single subspace {where!r}")
 
 
 def _show(target: Target) -> None:

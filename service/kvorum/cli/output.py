@@ -81,6 +81,8 @@ def show_behind(entries: int | None, commit_index: int) -> str:
 
 def read_endpoints(text: str) -> list[str]:
     """Split ``a:1,b:2``; ends the command if it is not valid."""
+    if "@" in text:  # before the split, since a password may have a comma
+        usage_error("endpoints are host:port, without a login; a URL of kvorum goes with --url")
     endpoints = [part for part in map(clean, clean(text).split(",")) if part]
     if not endpoints:
         usage_error("no endpoints given: --endpoints host:port,host:port")

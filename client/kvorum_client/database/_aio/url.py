@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import re
 import unicodedata
@@ -11,8 +12,10 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import SplitResult, quote, unquote, unquote_plus, urlsplit
 
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._connections.tls import Tls, absolute
 from kvorum_client._connections.tokens import BLANK, clean
+from kvorum_client.database._aio import url_doubts
 
 VARIABLE: Final = "KVORUM_URL"
 DEFAULT_PORT: Final = 9090
@@ -57,6 +60,12 @@ class Resolved(str):
     def __init__(self, url: str) -> None:
         self.address = parse(url)
 
+    def leading_to(self, address: Address) -> Resolved:
+        """The same text with another meaning."""
+        other = copy.copy(self)
+        other.address = address
+        return other
+
 
 def parse(url: str | None = None) -> Address:
     """
@@ -68,9 +77,55 @@ def parse(url: str | None = None) -> Address:
     if isinstance(url, Resolved):
         return url.address
     url = _text(url or os.environ.get(VARIABLE))
+    address, refusal = _read(url)
+    if address is None:
+        raise ValueError(_without_secrets(refusal, url))
+    for doubt in _doubts(url, address):
+        warnings.warn(doubt, stacklevel=3)
+    return address
+
+
+def parse_again(url: str) -> Address | None:
+    """What a URL means in the present working directory, without its warnings. None if that directory is gone."""
+    try:
+        return _address(url)
+    except FileNotFoundError:
+        return None
+
+
+def _read(url: str) -> tuple[Address | None, str]:
+    """The address, or why there is none. The exception may quote a secret, so no other one may be chained to it."""
+    try:
+        return _address(url), ""
+    except ValueError as problem:
+        return None, str(problem)
+
+
+def _without_secrets(refusal: str, url: str) -> str:
+    """A refusal may quote any piece of its URL. So the one that is shown is that of the URL without its secrets."""
+    shown = hide_secrets(url)
+    if shown != url:
+        refusal = _read(shown)[1] or f"{shown!r} cannot be understood, and seems to hold a secret: write {FORMS}"
+    if url_doubts.is_list(url) and url_doubts.ONE_URL not in refusal:
+        return f"{refusal}. This seems to be a list of URLs. {url_doubts.ONE_URL}"
+    return refusal
+
+
+def _doubts(url: str, address: Address) -> list[str]:
+    text = _trimmed(url)
+    parts, doubts = split(text), list[str | None]()
+    if re.match(r"(?!file:)[^#]*[^#\s]#", text):
+        doubts.append("all after the # in the URL is ignored; if it belongs to a name, write %23")
+    if address.endpoints:
+        doubts.append(url_doubts.of_subspace(url, parts.path))
+    elif address.directory:
+        doubts.append(url_doubts.of_directory(url, parts.netloc + parts.path, address.directory))
+    return [doubt for doubt in doubts if doubt]
+
+
+def _address(url: str) -> Address:
     parts = _parts(url)
-    if "@" in parts.netloc:
-        # The URL itself may hold a secret, so it is not shown.
+    if _has_login(parts):
         msg = "the URL has something before an @: leave that out, and put a token into a file: ?token_file=/path"
         raise ValueError(msg)
     options = _options(parts.query)
@@ -81,15 +136,25 @@ def parse(url: str | None = None) -> Address:
     if parts.scheme in ("kvorum", "kvorums"):
         return replace(common, endpoints=_endpoints(parts.netloc, url), path=_path(parts.path), tls=tls)
     if parts.scheme == "file":
-        directory = _directory(parts.netloc + parts.path, url)
-        if _may_mean_another(url.partition(":")[2], directory):
-            advice = "name no host, and write %23, %3F or %25 for a #, ? or % of the path, as Path.as_uri() does"
-            warnings.warn(f"the URL names the directory {directory}; {advice}", stacklevel=3)
-        return replace(common, directory=directory)
+        return replace(common, directory=_directory(parts.netloc + parts.path, url))
     if parts.scheme == "memory" and not clean(parts.netloc + parts.path):
         return common
     msg = f"{url!r} is no URL of kvorum: write {FORMS}"
     raise ValueError(msg)
+
+
+def _has_login(parts: SplitResult) -> bool:
+    """A ``/``, ``?`` or ``#`` in a password ends the host early, and leaves a port that is no number."""
+    if "@" in parts.netloc:
+        return True
+    if parts.scheme not in ("kvorum", "kvorums"):
+        return False
+    first_host = clean(parts.netloc.partition(",")[0])
+    name, colon, port = first_host.partition(":")
+    if not colon or name.startswith("%5B") or (name and port.isdigit()):
+        return False
+    is_cut = not name and bool(port.strip("0123456789"))
+    return is_cut or "%40" in port or "@" in parts.geturl()
 
 
 def _common(url: str, scheme: str, options: dict[str, str]) -> Address:
@@ -148,22 +213,24 @@ def stray_in(name: str) -> str | None:
     return None
 
 
+def _trimmed(url: str) -> str:
+    text = re.sub(f"^{BLANK}", "", url)
+    return clean(text) if text.startswith(('"', "'", "“")) else text
+
+
 def _parts(url: str) -> SplitResult:
     """
     The parts of a URL that may have been pasted, or come from a file of variables.
 
     What is left at the end of its path is for `_path` and `_directory` to judge: a program may have stored data there.
     """
-    text = re.sub(f"^{BLANK}", "", url)
-    text = clean(text) if text.startswith(('"', "'", "“")) else text
+    text = _trimmed(url)
     if re.search(r"[^\s,/?&][\t\r\n]+[^\s,/?&#]", text.partition("#")[0]):
         msg = "the URL has a line break or a tab in the middle: does it hold more than the URL?"
         raise ValueError(msg)
     if re.match(r"rediss?://[^/]*@", text):  # it has a password, so it is not shown
         msg = f"this is a URL of Redis: write {FORMS}"
         raise ValueError(msg)
-    if re.match(r"(?!file:)[^#]*[^#\s]#", text):
-        warnings.warn("all after the # in the URL is ignored; if it belongs to a name, write %23", stacklevel=4)
     return split(text)
 
 
@@ -180,20 +247,6 @@ def _directory(text: str, url: str) -> str:
         raise ValueError(msg)
     exact, cleaned = (Path(unquote(each)).expanduser().absolute() for each in (text, clean(text)))
     return str(exact if exact == cleaned or (exact / "node_0").is_dir() else cleaned)
-
-
-def _may_mean_another(written: str, directory: str) -> bool:
-    """Whether a path seems to have been put into the URL without escapes, or behind a host."""
-    if re.match(r"//localhost/|[^#]*[^#\s]#", written):
-        return True
-    if re.match(r"[^#?]*(\s#(\S|.*/)|/[^#?]*%2[Ff])", written):  # no usual comment; a slash within a name
-        return True
-    literal = re.match(r"[^#?%]*(\s#|[?%])[^/]*", written)
-    return (
-        literal is not None
-        and os.path.lexists(literal[0])
-        and not Path(directory).is_relative_to(Path(literal[0]).absolute())
-    )
 
 
 def _text(url: object) -> str:
@@ -254,6 +307,10 @@ def _endpoints(netloc: str, url: str) -> tuple[str, ...]:
     if not hosts:
         msg = f"{url!r} names no host: write kvorum://host1,host2/app"
         raise ValueError(msg)
+    for host in hosts:
+        if re.search(r"[\s;|]|^kvorums?:$", host):
+            msg = f"{host!r} is not one host. {url_doubts.ONE_URL}"
+            raise ValueError(msg)
     return tuple(host if _has_port(host) else f"{host}:{DEFAULT_PORT}" for host in hosts)
 
 
