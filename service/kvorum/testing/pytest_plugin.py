@@ -6,12 +6,15 @@ Each test gets a database or cluster of its own, so no key, lease, lock or watch
 
 from __future__ import annotations
 
+import re
 import sys
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
 import pytest
 
 import kvorum
+from kvorum.testing._ignored_setting import files_in, first_line
 from kvorum.testing.cluster import LocalCluster, LocalNode
 from kvorum.testing.process import START_S
 
@@ -30,6 +33,11 @@ __all__ = [
     "kvorum_tasks",
 ]
 
+_MODE: Final = pytest.StashKey[str]()
+_IS_UNSET: Final = pytest.StashKey[bool]()
+_NOTICE: Final = pytest.StashKey[str]()
+_TEST_FILES: Final = pytest.StashKey[set[Path]]()
+
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the setting ``kvorum_tests``."""
@@ -39,19 +47,75 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Isolate the run before pytest-django or a ``conftest.py`` imports the program."""
-    if mode := early_config.getini("kvorum_tests"):
-        if mode not in {"isolated", "eager"}:
-            msg = f"kvorum_tests must be isolated or eager, not {mode!r}"
-            raise pytest.UsageError(msg)
+    mode = early_config.getini("kvorum_tests")
+    if not mode and not _is_overridden(early_config):
+        mode = _misplaced_mode(early_config)
+    if mode and mode not in {"isolated", "eager"}:
+        msg = f"kvorum_tests must be isolated or eager, not {mode!r}"
+        if re.search(r"[\"'#;]", mode):
+            msg += ": an ini file takes no quotes, and no comment behind a value"
+        raise pytest.UsageError(msg)
+    early_config.stash[_MODE] = mode
+    if mode:
         from kvorum_client.tasks import _at_once  # noqa: PLC0415 - loads the client
 
         _at_once.isolate(eager=mode == "eager")
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_configure(config: pytest.Config) -> None:
+    """Isolate the run now, if only a ``conftest.py`` has loaded this plugin."""
+    if _MODE not in config.stash:
+        pytest_load_initial_conftests(config)
+
+
+def _is_overridden(config: pytest.Config) -> bool:
+    return any(each.startswith("kvorum_tests=") for each in config.known_args_namespace.override_ini or ())
+
+
+def _misplaced_mode(config: pytest.Config) -> str:
+    """The setting in a wrong section, or in a file beside the one that pytest reads. ``-c`` means one file alone."""
+    used = config.inipath
+    files = [used] if used else []
+    if not config.known_args_namespace.inifilename:
+        files += files_in([used.parent] if used else [config.rootpath, config.invocation_params.dir])
+    line = first_line(files)
+    if line is None:
+        config.stash[_IS_UNSET] = True
+        return ""
+    if line.mode:
+        config.stash[_NOTICE] = (
+            f"pytest ignores kvorum_tests in {line.file}, but kvorum has followed it. {line.advice(used)}"
+        )
+    return line.mode
+
+
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Begin the eager mode, once the program is imported."""
-    if session.config.getini("kvorum_tests") == "eager":
+    if session.config.stash.get(_MODE, "") == "eager":
         sys.modules["kvorum_client.tasks._at_once"].begin()
+    session.config.stash[_TEST_FILES] = {item.path for item in session.items}
+
+
+def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
+    """Tell of a setting that pytest has ignored. A warning would end a run with ``-W error`` that has always worked."""
+    if notice := config.stash.get(_NOTICE, "") or _notice_of_other_files(config):
+        terminalreporter.write_line(f"kvorum: {notice}", yellow=True)
+
+
+def _notice_of_other_files(config: pytest.Config) -> str:
+    """A run with a file of its own may want the real databases. So the setting of another file is not followed."""
+    if _IS_UNSET not in config.stash:
+        return ""
+    starts = [config.rootpath, config.invocation_params.dir]
+    around = {parent for path in [*starts, *config.stash.get(_TEST_FILES, ())] for parent in path.parents}
+    line = first_line(files_in(sorted({*starts, *around}, reverse=True)))
+    if line is None or not line.mode:
+        return ""
+    return (
+        f"the tests were NOT isolated from real databases: pytest ignores kvorum_tests in {line.file}. "
+        f"{line.advice(config.inipath)}. If the tests need real databases, leave the value empty there"
+    )
 
 
 class ClusterOfTest:

@@ -170,3 +170,17 @@ def test_a_run_that_cannot_be_isolated_does_not_begin(tmp_path):
     assert "must be isolated or eager" in run(tmp_path, "true", "")
     (tmp_path / "early.py").write_text("import kvorum\ndb = kvorum.connect()")
     assert "opened before the tests were isolated" in run(tmp_path, "isolated", "", "-p", "early")
+
+
+def test_a_setting_beside_the_file_of_pytest_is_followed(tmp_path):
+    """Also if only a ``conftest.py`` loads the plugin."""
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error")
+    (tmp_path / "pyproject.toml").write_text('[tool.pytest.ini_options]\nkvorum_tests = "isolated"')
+    (tmp_path / "conftest.py").write_text("pytest_plugins = ['kvorum.testing.pytest_plugin']")
+    (tmp_path / "test_it.py").write_text("import kvorum\ndef test_it(): kvorum.connect('file:./real').close()")
+    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    command = [sys.executable, "-m", "pytest", "-q"]
+    done = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"Write kvorum_tests = isolated below [pytest] in {tmp_path}/pytest.ini" in done.stdout
+    assert not (tmp_path / "real").exists()
