@@ -4,17 +4,21 @@ import math
 import pickle
 import random
 import re
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 import kvorum
 from kvorum.app.node import Node
 from kvorum.testing import LocalCluster
-from kvorum_client.backends import _entries, _ledger
+from kvorum_client._toolkit import Inspector
+from kvorum_client.backends import _entries, _ledger, _sweep, _sweeper
 from kvorum_client.backends._entries import Entries
+from kvorum_client.backends._space import guess_space
 from kvorum_client.backends.cache import Cache, CacheStats
 from kvorum_client.backends.connection import Connection
 from kvorum_client.tuples import unpack
@@ -27,6 +31,47 @@ ROOT = Path(__file__).parents[2]
 
 def held(cache, keys):
     return [key for key in keys if cache.get(key) is not None]
+
+
+@pytest.fixture
+def store(monkeypatch):
+    """What the node says of its size and its history. The caches ask again whenever they are in doubt."""
+    said = SimpleNamespace(figures={}, oldest_version=0)
+
+    async def figures(_):
+        return said.figures, said.oldest_version
+
+    monkeypatch.setattr(Inspector, "figures", figures)
+    monkeypatch.setattr(_sweeper, "OUTDATED_S", 0)
+    return said
+
+
+def requests_of(cache, monkeypatch):
+    """The methods of the requests that are made from now on."""
+    caller, methods = cache._connection.db.client._caller, []
+    call = caller.call
+
+    def noted(method, *given, **options):
+        methods.append(method)
+        return call(method, *given, **options)
+
+    monkeypatch.setattr(caller, "call", noted)
+    return methods
+
+
+def meanwhile(monkeypatch, write):
+    """Have another thread write once, when a sweep has chosen what to evict and has not committed yet."""
+    take_oldest, left = _ledger.Ledger.take_oldest, [write]
+
+    async def raced(ledger, budget):
+        taken = await take_oldest(ledger, budget)
+        if taken and left:
+            with ThreadPoolExecutor(1) as pool:
+                pool.submit(left.pop()).result()
+        return taken
+
+    monkeypatch.setattr(_ledger.Ledger, "take_oldest", raced)
+    return left
 
 
 def test_the_example_of_the_manual_counts_hits_and_misses(kvorum_db, capsys):
@@ -44,7 +89,7 @@ def test_the_oldest_entries_go_also_if_each_write_has_a_process_of_its_own(kvoru
     other.set("0", 1)
     keys = [*map(str, range(60))]
     for key in keys:
-        _entries._gauges.clear()
+        _sweeper._gauges.clear()
         assert cache.set(key, bytes(1000))
     assert held(cache, keys) in (keys[-20:], keys[-21:])
     assert (kvorum_db.get("own"), other.get("0")) == (1, 1)
@@ -114,8 +159,9 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
     chance, now, model = random.Random(1), [time.time()], {}
     monkeypatch.setattr(time, "time", lambda: now[0])
     monkeypatch.setattr(_ledger, "PAGE", 4)
-    monkeypatch.setattr(_entries, "SWEEP_ROUNDS", 100)
-    monkeypatch.setattr(_entries, "SPARED_BYTES", 0)
+    monkeypatch.setattr(_sweeper, "ROUNDS_MIN", 100)
+    monkeypatch.setattr(_entries, "TINY_BYTES", 0)
+    monkeypatch.setattr(_sweep, "TINY_BYTES", 0)
     connection, book = Connection(kvorum_db), (kvorum_db / "c" / "ledger" / "").with_codec("bytes")
     old = connection.values("c")
     entries = Entries(old, "", (8, math.inf), ("", re.compile("session")))
@@ -144,7 +190,7 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
             case "lose":
                 book.delete("state")
         for _ in range(2):
-            connection.run(entries._sweep())
+            connection.run(entries._sweeper.sweep())
         model = dict([item for item in model.items() if item[1][1] > now[0]][-8:])
         assert connection.run(old.db.run(lambda tr: old.items(tr, ()))) == {key: each[0] for key, each in model.items()}
         totals = [total for total in unpack(book.get("state"))[7:] if total[0] > now[0]]
@@ -160,27 +206,23 @@ def test_a_node_s_volume_keeps_room(tmp_path, monkeypatch):
     with kvorum.connect(f"file:{tmp_path}") as db:
         cache, keys = Cache(db), [*map(str, range(40))]
         written = [key for key in keys if cache.set(key, bytes(50_000))]
-        assert 5 < len(written) < 20
+        assert 10 < len(written) < 25
         assert held(cache, keys) == written[-9:]
 
 
-def test_a_nearly_full_store_keeps_locks_and_cuts_a_budget_above_its_quota(kvorum_db, monkeypatch):
+def test_a_nearly_full_store_keeps_locks_and_cuts_a_budget_above_its_quota(kvorum_db, store):
     """At 70 % the cache must make room for its own writes, and at 76 % small entries are not worth evicting."""
-    cache, keys, stored = Cache(kvorum_db, max_bytes=10**9), [*map(str, range(12))], [0]
+    cache, keys = Cache(kvorum_db, max_bytes=10**9), [*map(str, range(12))]
     entries, run = cache._entries, cache._connection.run
-
-    async def usage(_):
-        return stored[0], 1_000_000, 2**60
-
-    monkeypatch.setattr(_entries.Inspector, "usage", usage)
+    store.figures, store.oldest_version = {"bytes": 0, "quota_bytes": 1_000_000}, 2**60
     assert all(cache.set(key, 1) and run(entries.touch((key,), math.inf)) for key in keys)
     assert cache.set("page", bytes(150_000))
-    stored[0] = 700_000
-    run(entries._sweep())
+    store.figures["bytes"] = 700_000
+    run(entries._sweeper.sweep())
     assert cache.get("page") is None
     assert all(run(entries.write({(f"lock{key}",): b"1"}, math.inf, exists=False)) for key in keys)
-    stored[0] = 760_000
-    run(entries._sweep())
+    store.figures["bytes"] = 760_000
+    run(entries._sweeper.sweep())
     assert all(run(entries.values.exists((f"lock{key}",))) for key in keys)
 
 
@@ -234,16 +276,17 @@ def test_at_a_quota_that_others_have_filled_no_write_raises_or_leaves_an_older_v
     entries, run = cache._entries, cache._connection.run
     assert all(cache.set(key, 1) for key in ("set", "touch", "incr", "delete", "idle"))
     run(entries.values.set_many({("of 0.6.0",): bytes(1000)}))
-    entries._strays, entries._gauge.sweeps_at, entries._gauge.debt = ("", re.compile("session")), math.inf, 0
+    entries._sweeper._strays = "", re.compile("session")
+    entries._gauge.sweeps_at, entries._gauge.debt = math.inf, 0
     with pytest.raises(kvorum.QuotaExceededError):
         [small_store.with_codec("bytes").set(number, CHANCE.randbytes(500_000)) for number in range(10_000)]
+    entries._gauge.measured_at = math.inf  # no sweep evicts what the next calls are about
     assert not cache.set("set", 2)
-    entries._gauge.sweeps_at = math.inf
     assert not run(entries.write({("add",): b"1"}, math.inf, exists=False))
     assert (run(entries.touch(("touch",), math.inf)), run(entries.increment(("incr",), 1, pickle))) == (False, 2)
     assert cache.delete("delete")
     assert held(cache, ["set", "add", "touch", "incr", "delete", "idle"]) == ["idle"]
-    run(entries._sweep())
+    run(entries._sweeper.sweep())
     assert small_store.count("kvorum.cache") == 0
 
 
@@ -258,3 +301,160 @@ def test_entries_tell_their_names_and_deadlines(kvorum_db):
     assert (run(entries.exists(("b",))), run(entries.exists(("c",))), kvorum_db.count()) == (True, False, 4)
     run(entries.clear())
     assert kvorum_db.count() == 0
+
+
+GB = 10**9
+
+
+@pytest.mark.parametrize(
+    ("figures", "refused_at", "free", "capacity"),
+    [
+        ({"bytes": 600, "quota_bytes": 1000, "free_bytes": GB}, math.inf, 400, 1000),
+        ({"bytes": 1200, "quota_bytes": 1000, "free_bytes": GB}, math.inf, 10, 1000),  # the store decides
+        ({"bytes": 500, "quota_bytes": 0, "free_bytes": 500}, math.inf, 200, 500),  # a small volume
+        ({"bytes": 90 * GB, "quota_bytes": 0, "free_bytes": 10 * GB}, math.inf, 10 * GB - 2**30, 50 * GB),
+        ({"bytes": 900, "quota_bytes": 0, "free_bytes": 100}, math.inf, 5, 500),  # only the headroom is left
+        ({"bytes": 100, "quota_bytes": GB, "free_bytes": 900}, math.inf, 600, 500),  # a quota beyond the volume
+        ({"bytes": 100, "quota_bytes": 0, "free_bytes": 900}, 100, 600, 500),  # the volume has grown since
+        ({"bytes": 600, "quota_bytes": 1000}, math.inf, 400, 1000),  # nodes before 0.7.0
+        ({"bytes": 600, "quota_bytes": 0}, math.inf, math.inf, math.inf),
+        ({"bytes": 600, "quota_bytes": 0}, 800, 200, 800),
+        ({}, math.inf, math.inf, math.inf),  # nodes before 0.3.0
+    ],
+)
+def test_the_guess_at_free_space(figures, refused_at, free, capacity):
+    """The quota or the volume, whichever is reached first."""
+    assert guess_space(figures, refused_at) == (figures.get("bytes", 0), free, capacity)
+
+
+@pytest.mark.parametrize(
+    "figures",
+    [
+        {"bytes": 7_500_000, "quota_bytes": 10_000_000},
+        {"bytes": 94_000_000, "quota_bytes": 100_000_000},
+        {"bytes": 99_900_000, "quota_bytes": 100_000_000},
+        {"bytes": 10_000_000, "free_bytes": 10_000_000},
+        {"bytes": 90 * GB, "free_bytes": 10 * GB},
+    ],
+)
+def test_a_store_that_others_have_filled_takes_every_kind_of_write(kvorum_db, store, figures):
+    """With a quota and without one."""
+    store.figures, cache = figures, Cache(kvorum_db)
+    entries, run = cache._entries, cache._connection.run
+    assert all(cache.set(str(length), bytes(length)) for length in (10, 1000, 50_000))
+    assert run(entries.write({("count",): pickle.dumps(1)}, math.inf, exists=False))
+    assert [run(entries.increment(("count",), 1, pickle)) for _ in range(2)] == [2, 3]
+    assert run(entries.touch(("10",), math.inf))
+    assert held(cache, ["10", "1000", "50000"]) == ["10", "1000", "50000"]
+
+
+@pytest.mark.parametrize(("keys", "ttl"), [(100, None), (1, None), (100, 5)], ids=["evicted", "overwritten", "expired"])
+def test_a_flood_takes_a_part_of_the_free_space_and_throttles_go_on(kvorum_db, store, monkeypatch, keys, ttl):
+    """Values that are gone count as long as the history holds them, also if no sweep has seen their rows."""
+    store.figures, cache = {"bytes": 8_000_000, "quota_bytes": 10_000_000}, Cache(kvorum_db)
+    now, log = [time.time()], kvorum_db / "kvorum.cache" / "default" / "ledger" / "" / "log"
+    monkeypatch.setattr(time, "time", lambda: now[0])
+    assert cache.set("throttle", [0.5] * 100)
+    written = 0
+    for number in range(60):
+        written += cache.set(str(number % keys), bytes(5000), ttl=ttl)
+        now[0] += 6
+        for stamp, row in log.with_codec("bytes").items() if ttl else ():
+            if unpack(row)[2] < now[0]:  # as the cluster does, whose clock is the real one
+                log.delete(stamp)
+    assert 30 <= written <= 2_000_000 / 8 / 5000
+    assert cache.get("throttle") == [0.5] * 100
+    assert (cache.set("throttle", [0.5] * 101), cache.set("another", [0.5])) == (True, True)
+    assert kvorum_db.count(("kvorum.cache", "default", "value")) <= (24 if ttl is None else 52)
+
+    store.oldest_version = cache._connection.run(cache._connection.db.client.get_read_version())
+    cache._connection.run(cache._entries._sweeper.sweep())
+    assert cache.set("after the retention", bytes(5000))
+
+
+def test_a_large_cache_of_an_earlier_release_goes_before_new_entries_do(kvorum_db, store):
+    """Its entries are no recent writes either, so they keep no new entry out."""
+    store.figures, connection = {"bytes": 9_000_000, "quota_bytes": 10_000_000}, Connection(kvorum_db)
+    old, run = connection.values("c"), connection.run
+    run(old.set_many({(f"old{number}",): bytes(10_000) for number in range(200)} | {("session",): bytes(10_000)}))
+    entries = Entries(old, "", (math.inf, math.inf), ("", re.compile("session")))
+    assert run(entries.set_many({("throttle",): bytes(100)}, math.inf)) == set()
+    for number in range(8):
+        assert run(entries.set_many({(f"new{number}",): bytes(10_000)}, math.inf)) == set()
+    names = run(entries.names(""))
+    assert {"throttle", "session", *(f"new{number}" for number in range(8))} <= {*names}
+    assert len(names) <= 12
+
+
+def test_the_requests_of_each_write(kvorum_db, monkeypatch):
+    """A refused `add` commits nothing."""
+    cache = Cache(kvorum_db)
+    entries, run = cache._entries, cache._connection.run
+    cache.set("count", 1)
+    entries._gauge.debt, entries._gauge.sweeps_at = 0, math.inf
+    methods = requests_of(cache, monkeypatch)
+
+    def cost(work):
+        methods.clear()
+        run(work)
+        return [*methods]
+
+    for is_kept in (False, True):
+        assert cost(entries.set_many({("a",): b"1", ("b",): b"2"}, math.inf, is_kept=is_kept)) == ["atomicCommit"]
+    assert cost(entries.write({("c",): b"1"}, math.inf, exists=False)) == ["getMany", "atomicCommit"]
+    assert cost(entries.write({("c",): b"2"}, math.inf, exists=False)) == ["getMany"]
+    assert cost(entries.increment(("count",), 1, pickle)) == ["getMany", "atomicCommit"]
+    assert cost(entries.touch(("count",), math.inf)) == ["getMany", "atomicCommit"]
+
+
+def test_a_sweep_that_is_due_by_time_runs_in_the_background(kvorum_db, store, monkeypatch):
+    """It finds that the store has filled meanwhile."""
+    store.figures, cache = {"bytes": 0, "quota_bytes": 10_000_000}, Cache(kvorum_db)
+    cache.set("page", bytes(200_000))
+    store.figures["bytes"] = 8_000_000
+    cache._entries._gauge.debt = cache._entries._gauge.sweeps_at = 0
+    threads, sweep, is_swept = [], _sweeper.Sweeper.sweep, threading.Event()
+
+    async def noted(sweeper):
+        await sweep(sweeper)
+        threads.append(threading.current_thread())
+        is_swept.set()
+
+    monkeypatch.setattr(_sweeper.Sweeper, "sweep", noted)
+    monkeypatch.setattr(_sweeper, "SWEEP_DELAY_S", 0)
+    assert cache.set("small", 1)
+    assert is_swept.wait(60)
+    assert (threading.current_thread() in threads, held(cache, ["page", "small"])) == (False, ["small"])
+
+
+def test_a_writer_whose_sweep_loses_to_another_sweeps_again(kvorum_db, monkeypatch):
+    """Else many writers would add entries faster than the winners evict them."""
+    cache, other = Cache(kvorum_db, max_entries=10), Cache(kvorum_db, max_entries=1000)
+    left = meanwhile(monkeypatch, lambda: other.set("other", 1))
+    cache._connection.run(cache._entries.set_many({(str(number),): b"" for number in range(50)}, math.inf))
+    assert (left, kvorum_db.count(("kvorum.cache", "default", "value"))) == ([], 10)
+
+
+def test_a_spared_row_hides_no_write_that_was_made_during_the_sweep(kvorum_db, monkeypatch):
+    """A page replaces the placeholder of an `add`; the page is counted with its size, and is evicted in its turn."""
+    cache, other = Cache(kvorum_db, max_bytes=20_000), Cache(kvorum_db)
+    other._entries._gauge.debt, other._entries._gauge.sweeps_at = 0, math.inf
+    left = meanwhile(monkeypatch, lambda: other.set("report", bytes(10_000)))
+    assert cache._connection.run(cache._entries.write({("report",): b"1"}, math.inf, exists=False))
+    assert all(cache.set(str(number), bytes(5000)) for number in range(10))
+    assert (left, cache.get("report")) == ([], None)
+
+
+def test_an_imported_row_hides_no_later_write(kvorum_db):
+    """Its stamp is higher than that of the write."""
+    with kvorum.connect("memory:?values=bytes") as other:
+        both = kvorum_db.with_codec("bytes"), other
+        target, source = sorted(both, key=lambda db: Connection(db).run(Connection(db).db.client.get_read_version()))
+        old = Cache(source)
+        assert old._connection.run(old._entries.write({("report",): b"1"}, math.inf, exists=False))
+        old._connection.run(old._entries._sweeper.sweep())
+        target.set_many(dict(source.items()))
+        cache = Cache(target, max_bytes=20_000)
+        cache._entries._gauge.sweeps_at = math.inf
+        assert all(cache.set(key, bytes(5000)) for key in ("report", *"abcdef"))
+        assert held(cache, ["report", "f"]) == ["f"]

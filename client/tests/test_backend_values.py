@@ -99,6 +99,47 @@ async def test_a_refused_write_takes_its_chunks_back(values):
     assert (await values.get(KEY), await values.db.count()) == (b"o" * 30, 5)
 
 
+async def test_a_session_is_created_and_saved_with_one_request_each(values, monkeypatch):
+    """Also by another request of the site, which has loaded it."""
+    await values.db.ping()
+    await values.get(KEY)
+    caller, methods = values.db.client._caller, []
+    call = caller.call
+    monkeypatch.setattr(caller, "call", lambda *given, **options: methods.append(given[0]) or call(*given, **options))
+    assert await values.set_if(KEY, b"1", math.inf, exists=False)
+    assert await values.set_if(KEY, b"2", math.inf, exists=True)
+    other = Values(values.db)
+    assert await other.get(KEY) == b"2"
+    assert await other.set_if(KEY, b"3", math.inf, exists=True)
+    assert [method for method in methods if method != "get"] == ["atomicCommit"] * 3
+    assert await values.get(KEY) == b"3"
+
+
+@pytest.mark.parametrize("change", ["deleted", "ended", "changed", "split"])
+async def test_a_save_sees_what_has_happened_since_the_load(values, monkeypatch, change):
+    """A session that was deleted or has ended does not come back, and no chunks are left."""
+    other, now = Values(values.db), time.time()
+    await other.set_many({KEY: b"old"}, now + 1000)
+    await values.get(KEY)
+    if change == "deleted":
+        await other.remove_many([KEY])
+    elif change == "ended":
+        monkeypatch.setattr(time, "time", lambda: now + 2000)
+    else:
+        await other.set_many({KEY: b"n" * (30 if change == "split" else 3)})
+    exists = change in ("changed", "split")
+    assert await values.set_if(KEY, b"saved", math.inf, exists=True) == exists
+    assert (await other.get(KEY), await values.db.count("chunks")) == (b"saved" if exists else None, 0)
+    assert await values.set_if(KEY, b"new", math.inf, exists=False) != exists
+
+
+async def test_a_write_without_a_read_leaves_no_chunks_of_the_older_value(values):
+    """What goes with the value is written once."""
+    await values.write({KEY: b"o" * 30})
+    await values.overwrite({KEY: b"n"}, math.inf, lambda tr: tr.set_versionstamped_key("log", b""))
+    assert (await values.get(KEY), await values.db.count()) == (b"n", 2)
+
+
 @pytest.mark.parametrize("clears", [1, 3])
 async def test_an_upload_that_was_cleared_is_never_published(values, clears):
     """It is made again, up to three times."""

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client._calls.batches import operation
+from kvorum_client._calls.batches import commit, operation
 from kvorum_client._calls.watch import watch_request
-from kvorum_client._transactions.transaction import means_unknown_family
+from kvorum_client._transactions.transaction import means_unknown_family, takes_one_request
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
 
     from kvorum_client._api.client import KvorumClient
     from kvorum_client._transactions.transaction import Transaction
@@ -32,6 +32,11 @@ class Inspector:
         reply = await self._caller.call_node(endpoint, "getStatus", {"with_overview": True}, timeout_s)
         return node_status(endpoint, reply), json.loads(reply.overview or "{}")
 
+    async def figures(self) -> tuple[dict[str, Any], int]:
+        """The overview of any node that answers, and the oldest readable version."""
+        reply = await self._caller.call("getStatus", {"with_overview": True})
+        return json.loads(reply.overview or "{}"), reply.low_watermark or 0
+
     async def usage(self) -> tuple[int, int, int]:
         """The size of the store's files, its limit (0 if unknown), and the oldest readable version."""
         reply = await self._caller.call("getStatus", {"with_overview": True})
@@ -45,6 +50,24 @@ class Inspector:
         """Whom a token belongs to. It is sent to the first endpoint as it is: the connection must be a private one."""
         endpoint, timeout_s = self.client.endpoints[0], self._caller.settings.timeout_s
         return str((await self._caller.call_node(endpoint, "authenticate", {"token": token}, timeout_s)).user)
+
+    async def commit_if(self, transaction: Transaction, expected: Mapping[bytes, bytes | None]) -> bool:
+        """
+        Commit the writes of a transaction that has read nothing, in one request; returns whether that was done.
+
+        The condition is that keys have the ``expected`` values, where None is a missing key. If the cluster is not
+        known to check conditions, nothing is sent.
+        """
+        writes = transaction._operations  # noqa: SLF001 - of this package
+        transaction.cancel()
+        if not takes_one_request(self._caller):
+            return False
+        conditions = [
+            operation("IF_ABSENT" if value is None else "IF_EQUAL", key, value, self.family)
+            for key, value in expected.items()
+        ]
+        fields: dict[str, object] = {"read_version": 0, "operations": [*conditions, *writes], "read_conflict_keys": []}
+        return not (await commit(self._caller, fields, None)).unmet
 
     async def judge(self, transaction: Transaction) -> None:
         """

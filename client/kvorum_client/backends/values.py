@@ -22,16 +22,19 @@ import secrets
 import struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client.database import QuotaExceededError, UnavailableError
+from kvorum_client._toolkit import Inspector
+from kvorum_client.database import AsyncTransaction, QuotaExceededError, UnavailableError
 from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 
-    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+    from kvorum_client.database import AsyncDatabase
 
 Name: TypeAlias = tuple[Any, ...]
 """The key of a value. None begins with another one."""
+_Also: TypeAlias = "Callable[[AsyncTransaction], None] | None"
+"""Adds further writes to the commit of a value. It must not read."""
 
 CHUNK_BYTES: Final = 1_000_000
 """A larger value is split."""
@@ -39,6 +42,8 @@ COMMIT_BYTES: Final = 4_000_000
 COMMIT_VALUES: Final = 250
 """With the longest keys, each named twice, they still fit into a transaction beside `COMMIT_BYTES`."""
 VALUE_BYTES_MAX: Final = 1_000_000_000
+COMPARED_BYTES_MAX: Final = 16_000
+"""To send a larger value back as a commit's condition costs more than to read it again."""
 UPLOAD_TTL_S = 600.0
 UPLOADS_MAX: Final = 3
 """How often a value is uploaded if its chunks are cleared before the commit."""
@@ -83,6 +88,10 @@ def _head(stored: bytes | None) -> Head | None:
     return Head(is_split, until, stored[_HEAD.size :]) if until > wall() else None
 
 
+def _packed(head: Head) -> bytes:
+    return _HEAD.pack(head.is_split, head.until) + head.body
+
+
 def _ttl_until(until: float) -> float | None:
     """The TTL of a key that ends then."""
     left = until - wall()
@@ -112,6 +121,8 @@ class Values:
 
     def __init__(self, db: AsyncDatabase) -> None:
         self.db = db.with_codec("bytes")
+        self._last_seen: tuple[Name, Head] | None = None
+        """What `get` has read or `set_if` has written last. It is only a guess at what is stored."""
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -127,7 +138,12 @@ class Values:
         head = _head(await self.db.get(("value", *key)))
         if head and head.is_split:
             return (await self.db.run(lambda tr: self.read(tr, [key])))[0]
+        if head:
+            self._remember(key, head)
         return head.body if head else None
+
+    def _remember(self, key: Name, head: Head) -> None:
+        self._last_seen = (key, head) if len(head.body) <= COMPARED_BYTES_MAX else None
 
     async def exists(self, key: Name) -> bool:
         """Whether there is such a value; its chunks are not fetched."""
@@ -185,16 +201,75 @@ class Values:
     async def set_many(self, values: Mapping[Name, bytes], until: float = math.inf) -> None:
         """Write any number of values, in as many commits as that takes."""
         for batch in _batches(values):
-            await self.write(batch, until)
+            await self.overwrite(batch, until)
 
-    async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
-        """Write a value only if there is one, or only if there is none; returns whether it did."""
+    async def overwrite(self, values: Mapping[Name, bytes], until: float, also: _Also = None) -> None:
+        """Write values in one commit. That is one request, unless an old or a new value is split."""
 
         async def choose(tr: AsyncTransaction) -> list[Name]:
-            (head,) = await self.heads(tr, [key])
-            return [key] if (head is not None) == exists else []
+            if also:
+                also(tr)
+            return [*values]
 
+        has_no_chunks = {("chunks", *key): None for key in values}
+        if not await self._write_if(has_no_chunks, values, until, also):
+            await self.write(values, until, choose)
+
+    async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
+        """
+        Write a value only if there is one, or only if there is none; returns whether it did.
+
+        That is one request if the key is missing as expected, or still has what `get` or this call has seen last, as a
+        session has. Where a refusal is common, use `check_and_set`.
+        """
+        expected = self._guess_keys(key, exists=exists)
+        is_written = expected is not None and await self._write_if(expected, {key: value}, until)
+        is_written = is_written or await self.check_and_set(key, value, until, exists=exists)
+        if is_written:
+            self._remember(key, Head(False, until, value))
+        return is_written
+
+    def _guess_keys(self, key: Name, *, exists: bool) -> dict[Name, bytes | None] | None:
+        """What the keys of a value probably hold if it ``exists``, or if it does not; None if there is no guess."""
+        if not exists:
+            return {("value", *key): None, ("chunks", *key): None}
+        seen_key, head = self._last_seen or (None, None)
+        if head is None or seen_key != key or head.until <= wall():
+            return None
+        return {("value", *key): _packed(head)}
+
+    async def check_and_set(self, key: Name, value: bytes, until: float, also: _Also = None, *, exists: bool) -> bool:
+        """Do `set_if` with a read first, so that a refusal commits nothing."""
+
+        async def choose(tr: AsyncTransaction) -> list[Name]:
+            (old,) = await self.heads(tr, [key])
+            if (old is not None) != exists:
+                return []
+            if len(value) <= CHUNK_BYTES:
+                await self.replace(tr, key, old, Head(False, until, value))
+            if also:
+                also(tr)
+            return [key]
+
+        if len(value) <= CHUNK_BYTES:
+            return bool(await self.db.run(choose))
         return bool(await self.write({key: value}, until, choose))
+
+    async def _write_if(
+        self, expected: Mapping[Name, bytes | None], values: Mapping[Name, bytes], until: float, also: _Also = None
+    ) -> bool:
+        """Write values without a read, if they need no chunks and keys hold what is ``expected``; says if it did."""
+        lengths = [len(value) for value in values.values()]
+        if max(lengths) > CHUNK_BYTES or sum(lengths) > COMMIT_BYTES:
+            return False
+        db = self.db
+        tr = AsyncTransaction(db.client.transaction(), db.space, db.codec)
+        for key, value in values.items():
+            tr.set(("value", *key), _packed(Head(False, until, value)), ttl=_ttl_until(until))
+        if also:
+            also(tr)
+        conditions = {db.space.pack(key): stored for key, stored in expected.items()}
+        return await Inspector(db.client).commit_if(tr.client, conditions)
 
     async def write(
         self,
@@ -246,7 +321,7 @@ class Values:
         await self._drop_chunks(tr, [*heads], but={head.body for head in heads.values() if head.is_split})
         for key, head in heads.items():
             ttl = _ttl_until(head.until)
-            tr.set(("value", *key), _HEAD.pack(head.is_split, head.until) + head.body, ttl=ttl)
+            tr.set(("value", *key), _packed(head), ttl=ttl)
             if not head.is_split:
                 continue
             upload, count = _CHUNKS.unpack(head.body)
@@ -259,18 +334,27 @@ class Values:
                 else:
                     tr.expire(("chunks", *key, upload, number), ttl)
 
+    async def replace(self, tr: AsyncTransaction, key: Name, old: Head | None, new: Head) -> None:
+        """Do `put` for a key whose head this transaction has read. Chunks that have ended are left to their TTL."""
+        if new.is_split or (old is not None and old.is_split):
+            await self.put(tr, {key: new})
+        else:
+            tr.set(("value", *key), _packed(new), ttl=_ttl_until(new.until))
+
     async def touch(
         self, key: Name, until: float, also: Callable[[AsyncTransaction, Name, Head], None] | None = None
     ) -> bool:
         """Give a value another deadline; returns whether there is one."""
 
         async def touched(tr: AsyncTransaction) -> bool:
-            (head,) = await self.heads(tr, [key])
-            if head is not None:
-                await self.put(tr, {key: (head := head._replace(until=until))})
-                if also:
-                    also(tr, key, head)
-            return head is not None
+            (old,) = await self.heads(tr, [key])
+            if old is None:
+                return False
+            new = old._replace(until=until)
+            await self.replace(tr, key, old, new)
+            if also:
+                also(tr, key, new)
+            return True
 
         try:
             return await self.db.run(touched)
