@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed sockets website moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed sockets website moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -130,6 +130,10 @@ $(CELERY)/source/.ready: $(CELERY_LOCK) | install-celery
 	@sed -i -E 's/if not manager.app.conf.result_backend.startswith\(\(?.redis.*:/if False:/; s/sleep\(\.01\)/sleep(2)/' $(@D)/t/integration/test_*.py
 	@sed -i 's/ret = inspect.scheduled()/sleep(1); &/' $(@D)/t/integration/test_inspect.py
 	@touch $@
+
+# RELEASE is by default the last one, and PRODUCT the commit HEAD. TESTS are paths or tests of that release.
+old-tests: $(READY) $(FRAMEWORKS_SUITES) $(DJANGO)/source/.ready install-celery ## run a release's guides and public tests against HEAD; RELEASE=0.6.0
+	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(if $(RELEASE),--release=$(RELEASE)) $(if $(PRODUCT),--product=$(PRODUCT)) $(TESTS)
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
