@@ -27,8 +27,8 @@ def run(example, url, capsys):
 
 
 def test_the_settings_for_django_give_a_cache_that_counts(url, capsys):
-    """The second example runs with the settings of the first."""
-    settings, use = examples("django.md")
+    """The last example runs with the settings of the first."""
+    settings, *_, use = examples("django.md")
     made = run(settings, url, capsys)
     assert made["CACHES"]["default"]["BACKEND"] == f"{made['SESSION_ENGINE']}.KvorumCache"
     assert made["SESSION_ENGINE"] == KvorumCache.__module__

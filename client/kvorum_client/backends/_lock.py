@@ -12,7 +12,9 @@ from kvorum_client.backends.values import _ttl_until
 from kvorum_idl._clock import monotonic, wall
 
 if TYPE_CHECKING:
-    from kvorum_client.database import Database
+    from collections.abc import Callable, Coroutine
+
+    from kvorum_client.database import AsyncDatabase, Database
 
 
 class LockError(ValueError):
@@ -34,6 +36,11 @@ class CacheLock:
     blocking: bool
     blocking_timeout: float | None
     local: Any  # holds the token, for a thread or for all
+    run: Callable[[Coroutine[Any, Any, Any]], Any]  # the cache's, so that a request waits for an outage only once
+
+    @property
+    def _keys(self) -> AsyncDatabase:
+        return self.db.db
 
     def acquire(
         self,
@@ -47,29 +54,38 @@ class CacheLock:
         wait = _given(blocking_timeout, self.blocking_timeout, math.inf)
         end = monotonic() + (wait if _given(blocking, self.blocking) else -1)
         token = token.encode() if isinstance(token, str) else token or secrets.token_hex().encode()
-        while not self.db.set_if_absent(self.name, token, ttl=_ttl_until(wall() + (self.timeout or math.inf))):
+        while not self._take(token):
             if monotonic() + sleep > end:
                 return False
             time.sleep(sleep)
         self.local.token = token
         return True
 
+    def _take(self, token: bytes) -> bool:
+        """A transaction reads first, so a try at a held lock writes nothing."""
+        ttl = _ttl_until(wall() + (self.timeout or math.inf))
+        return bool(self.run(self._keys.run(lambda tr: tr.set_if_absent(self.name, token, ttl=ttl))))
+
     def _replace(self, ttl: float | None) -> bool:
         """Give the lock another TTL, or with None release it."""
         token = getattr(self.local, "token", None)
         value, ttl = (None, None) if ttl is None else (token, _ttl_until(wall() + ttl))
-        if token is None or not self.db.compare_and_set(self.name, token, value, ttl=ttl):
+        if token is None or not self.run(self._keys.compare_and_set(self.name, token, value, ttl=ttl)):
             msg = f"the lock {self.name!r} is not held here: it was not acquired, or has timed out"
             raise LockError(msg)
         return True
 
     def release(self) -> None:
         """Release the lock, or raise LockError if it is not held."""
+        token = getattr(self.local, "token", None)
         self._replace(None)
+        if self.local.token == token:  # another thread may hold a shared lock by now
+            self.local.token = None
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:  # noqa: FBT001, FBT002
         """Add seconds to the time that is left, or replace that time."""
-        return self._replace(additional_time + (0 if replace_ttl else self.db.ttl(self.name) or 0))
+        left = None if replace_ttl else self.run(self._keys.ttl(self.name))
+        return self._replace(additional_time + (left or 0))
 
     def reacquire(self) -> bool:
         """Begin the timeout anew."""
@@ -77,11 +93,11 @@ class CacheLock:
 
     def locked(self) -> bool:
         """Return whether anybody holds the lock."""
-        return self.db.exists(self.name)
+        return bool(self.run(self._keys.exists(self.name)))
 
     def owned(self) -> bool:
         """Return whether the lock is held here."""
-        return bool(self.db.get(self.name, b"") == getattr(self.local, "token", None))
+        return bool(self.run(self._keys.get(self.name, b"")) == getattr(self.local, "token", None))
 
     def __enter__(self) -> Self:
         if not self.acquire():

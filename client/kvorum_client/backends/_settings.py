@@ -6,9 +6,13 @@ Each reader takes the setting's name and its value, and raises a ValueError that
 
 from __future__ import annotations
 
+import functools
+import logging
 import math
 from datetime import timedelta
 from typing import Any, Final
+
+from kvorum_client._toolkit import hide_secrets
 
 _TRUE: Final = ("true", "t", "yes", "y", "on", "1")
 _FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")
@@ -17,6 +21,11 @@ _FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")
 def is_unset(given: object) -> bool:
     """Whether a setting is None, or the empty text of a variable that is not set."""
     return given is None or (isinstance(given, str) and not given.strip())
+
+
+def means_none(given: object) -> bool:
+    """Whether a setting is None or ``"None"``."""
+    return str(given).strip().lower() == "none"
 
 
 def whole_number(name: str, given: object, *, least: int | None = None) -> int:
@@ -50,6 +59,12 @@ def flag(name: str, given: object) -> bool:
     return word in _TRUE
 
 
+@functools.cache
+def warn_once(message: str) -> None:
+    """Log a warning about a setting once in a process: frameworks make a back end for each thread or request."""
+    logging.getLogger("kvorum").warning("%s", message)
+
+
 def _number(given: Any) -> float:
     """NaN if the value is no number."""
     if isinstance(given, int):
@@ -61,6 +76,5 @@ def _number(given: Any) -> float:
 
 
 def _refusal(name: str, wanted: str, given: object) -> ValueError:
-    may_hold_password = "://" in str(given) or "@" in str(given)
-    shown = "a URL" if may_hold_password else repr(given)
+    shown = repr(hide_secrets(given)) if isinstance(given, str) else hide_secrets(given)
     return ValueError(f"{name} must be {wanted}, not {shown}")

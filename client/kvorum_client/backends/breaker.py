@@ -8,11 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client._toolkit import PAUSE_S, Outage  # noqa: F401 - 0.5.0 had PAUSE_S here
 from kvorum_client.database import KvorumError, OutcomeUnknownError, UnavailableError
 from kvorum_client.toolkit import on_loop, the_loop
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -26,15 +29,32 @@ OUTAGE: Final = (UnavailableError, OutcomeUnknownError)
 
 log: Final = logging.getLogger("kvorum")
 
-_probes: Final[dict[KvorumClient, tuple[asyncio.Task[None], str]]] = {}
-"""Of the clients that are in an outage, with the error that began it."""
+
+@dataclass
+class _Tripped:
+    """The outage of one client."""
+
+    probe: asyncio.Task[None]
+    cause: str
+    """The error that began it."""
+    failed_at: float
+    """When the latest call gave up."""
 
 
-async def guarded(client: KvorumClient, work: Coroutine[Any, Any, T]) -> T:
-    """Await logic that uses a client; in an outage raise UnavailableError instead."""
-    if (cause := _outage_of(client)) is not None:
+_probes: Final[dict[KvorumClient, _Tripped]] = {}
+
+
+async def guarded(client: KvorumClient, work: Coroutine[Any, Any, T], *, since: float = -math.inf) -> T:
+    """
+    Await logic that uses a client; in an outage raise UnavailableError instead.
+
+    The logic is still tried if no call has given up ``since`` that time. A web request passes its start, and so waits
+    for one timeout at most.
+    """
+    tripped = _outage_of(client)
+    if tripped is not None and tripped.failed_at >= since:
         work.close()
-        msg = f"not tried, because the database has not answered since this error: {cause}"
+        msg = f"not tried, because the database has not answered since this error: {tripped.cause}"
         raise UnavailableError(msg)
     try:
         return await work
@@ -43,15 +63,17 @@ async def guarded(client: KvorumClient, work: Coroutine[Any, Any, T]) -> T:
         raise
 
 
-def _outage_of(client: KvorumClient) -> str | None:
+def _outage_of(client: KvorumClient) -> _Tripped | None:
     found = _probes.get(client)
-    return found[1] if found and found[0].get_loop() is the_loop() else None  # a forked child has no probe
+    return found if found and found.probe.get_loop() is the_loop() else None  # a forked child has no probe
 
 
 async def _trip(client: KvorumClient, cause: str) -> None:
-    if _outage_of(client) is None:
-        log.warning("the database does not answer, so its cache and rate limits are not asked until it does: %s", cause)
-        _probes[client] = asyncio.create_task(_probe(client)), cause
+    if tripped := _outage_of(client):
+        tripped.failed_at = monotonic()
+        return
+    log.warning("the database does not answer, so its cache and rate limits are not asked until it does: %s", cause)
+    _probes[client] = _Tripped(asyncio.create_task(_probe(client)), cause, monotonic())
 
 
 async def _probe(client: KvorumClient) -> None:

@@ -53,7 +53,7 @@ class Cache:
 
     def clear(self) -> None:
         """Delete all keys of this cache."""
-        self._connection.run(self._entries.values.db.clear())
+        self._connection.run(self._entries.clear())
 
     def stats(self) -> CacheStats:
         """Return what this process has counted, without a request."""

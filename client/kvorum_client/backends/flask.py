@@ -2,22 +2,58 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import math
-import os
-from typing import Any
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client.backends._entries import CacheStats, Entries, budget
+from kvorum_client.backends import _flask_settings
+from kvorum_client.backends._entries import CacheStats, Entries
+from kvorum_client.backends._settings import seconds, whole_number
+from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
-from kvorum_client.backends.values import fitting
-from kvorum_idl._clock import wall
+from kvorum_client.backends.values import Name, fitting
+from kvorum_idl._clock import monotonic, wall
 
 with extra("flask"):
+    import flask
     from cachelib.serializers import BaseSerializer
     from flask_caching.backends.base import BaseCache
 
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
 __all__ = ["KvorumCache"]
+
+_T = TypeVar("_T")
+
+_NO_TIMEOUT: Final = (None, 0, -1)  # Redis's back end takes -1 for 0
+_BEGAN_AT: Final = "_kvorum_began_at"
+
+
+def _note_start(_: object, **__: object) -> None:
+    """Unlike ``request_started``, this comes before the session is opened."""
+    setattr(flask.g, _BEGAN_AT, monotonic())
+
+
+with contextlib.suppress(RuntimeError):  # before Flask 2.3, signals need an optional package
+    flask.appcontext_pushed.connect(_note_start)
+
+
+def _name(key: object) -> Name:
+    """A number or a UUID is the same key as its text."""
+    return (fitting(key if isinstance(key, str) else f"{key}"),)
+
+
+def _is_session(key: object) -> bool:
+    return isinstance(key, str) and key.startswith("session:")
+
+
+def _in_seconds(setting: str, timeout: Any) -> Any:
+    """Text and timedeltas, which not every release of cachelib reads."""
+    return math.ceil(seconds(setting, timeout)) if isinstance(timeout, str | timedelta) else timeout
 
 
 class KvorumCache(BaseCache):
@@ -26,81 +62,93 @@ class KvorumCache(BaseCache):
     serializer: Any = BaseSerializer()
 
     def __init__(
-        self, url: Source = None, key_prefix: str = "", threshold: int = 0, max_bytes: int | None = None, **options: Any
+        self,
+        url: Source = None,
+        key_prefix: str | Callable[[], str] = "",
+        threshold: int = 0,
+        max_bytes: int | None = None,
+        **options: Any,
     ) -> None:
-        if unknown := ", ".join(sorted(options.keys() - {"default_timeout", "ignore_delete_many_errors"})):
-            msg = f"remove {unknown} from CACHE_OPTIONS: timeouts and logins are part of the URL, as in ?timeout=2"
-            raise TypeError(msg)
+        _flask_settings.check(url, options)
+        if "default_timeout" in options:
+            options["default_timeout"] = _in_seconds("default_timeout", options["default_timeout"])
         super().__init__(**options)
         self.key_prefix, self._connection = key_prefix, Connection(url)
-        self._limits = budget("CACHE_THRESHOLD", threshold or None), budget("max_bytes", max_bytes)
+        self._limits = _flask_settings.limits_of(threshold, max_bytes)
 
     @classmethod
     def factory(cls, app: Any, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]) -> KvorumCache:  # noqa: ARG003
         """Make the cache from an application's settings."""
-        has_url = args or kwargs.get("url") or config.get("CACHE_KVORUM_URL") or os.environ.get("KVORUM_URL")
-        if not has_url and (config.get("CACHE_REDIS_URL") or config.get("CACHE_REDIS_HOST")):
-            msg = "kvorum does not read the settings CACHE_REDIS_...: set CACHE_KVORUM_URL, as in kvorum://host/app"
-            raise ValueError(msg)
+        _flask_settings.check_leftovers(config, is_url_given=bool(args or kwargs.get("url")))
         settings = {"url": "CACHE_KVORUM_URL", "key_prefix": "CACHE_KEY_PREFIX", "threshold": "CACHE_THRESHOLD"}
         return cls(*args, **{name: config[key] for name, key in settings.items() if config.get(key)} | kwargs)
 
     @property
     def _entries(self) -> Entries:
-        return Entries(self._connection.values("flask-cache", self.key_prefix), "", self._limits, None)
+        prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
+        return Entries(self._connection.values("flask-cache", prefix), "", self._limits, None)
+
+    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        """A request waits for an outage only once."""
+        if flask.has_request_context():
+            work = guarded(self._connection.db.client, work, since=flask.g.get(_BEGAN_AT, -math.inf))
+        return self._connection.run(work)
 
     def _until(self, timeout: Any) -> float:
-        return wall() + (self._normalize_timeout(timeout) or math.inf)
+        timeout = self._normalize_timeout(_in_seconds("timeout", timeout))
+        return math.inf if timeout in _NO_TIMEOUT else wall() + timeout
 
-    def get(self, key: str) -> Any:
+    def get(self, key: Any) -> Any:
         """Return the value of a key, or None."""
         return self.get_many(key)[0]
 
-    def get_many(self, *keys: str) -> list[Any]:
+    def get_many(self, *keys: Any) -> list[Any]:
         """Return the values of keys, from one snapshot."""
-        found = self._connection.run(self._entries.get_many([(fitting(key),) for key in keys]))
+        found = self._run(self._entries.get_many([_name(key) for key in keys]))
         return [self.serializer.loads(value) if value else None for value in found]  # empty: it could not be pickled
 
-    def has(self, key: str) -> bool:
+    def has(self, key: Any) -> bool:
         """Return whether a key exists."""
-        return self._connection.run(self._entries.values.exists((fitting(key),)))
+        return self._run(self._entries.exists(_name(key)))
 
-    def set(self, key: str, value: Any, timeout: Any = None) -> bool:
+    def set(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Write a key. Returns False if the write was dropped."""
         return bool(self.set_many({key: value}, timeout))
 
-    def set_many(self, mapping: dict[str, Any], timeout: Any = None) -> list[Any]:
+    def set_many(self, mapping: dict[Any, Any], timeout: Any = None) -> list[Any]:
         """Write keys, and return those that were not dropped."""
-        values = {(fitting(key),): self.serializer.dumps(value) or b"" for key, value in mapping.items()}
-        is_kept = all(key.startswith("session:") for key in mapping)
-        dropped = self._connection.run(self._entries.set_many(values, self._until(timeout), is_kept=is_kept))
-        return [key for key in mapping if (fitting(key),) not in dropped]
+        values = {_name(key): self.serializer.dumps(value) or b"" for key, value in mapping.items()}
+        is_kept = all(_is_session(key) for key in mapping)
+        dropped = self._run(self._entries.set_many(values, self._until(timeout), is_kept=is_kept))
+        return [key for key in mapping if _name(key) not in dropped]
 
-    def add(self, key: str, value: Any, timeout: Any = None) -> bool:
+    def add(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Atomically set a key if it does not exist, and return whether it was set."""
-        values, is_kept = {(fitting(key),): self.serializer.dumps(value) or b""}, key.startswith("session:")
-        return self._connection.run(self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept))
+        values, is_kept = {_name(key): self.serializer.dumps(value) or b""}, _is_session(key)
+        return self._run(self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept))
 
-    def inc(self, key: str, delta: int = 1) -> Any:
-        """Atomically add to a number, and return the sum. A missing key counts as 0, and gets the default timeout."""
-        return self._connection.run(self._entries.increment((fitting(key),), delta, self.serializer, self._until(None)))
+    def inc(self, key: Any, delta: int = 1) -> Any:
+        """Atomically add to a number, and return the sum. A missing key counts as 0, and gets no timeout."""
+        if isinstance(delta, str):
+            delta = whole_number("delta", delta)
+        return self._run(self._entries.increment(_name(key), delta, self.serializer, math.inf))
 
-    def dec(self, key: str, delta: int = 1) -> Any:
+    def dec(self, key: Any, delta: int = 1) -> Any:
         """The opposite of `inc`."""
         return self.inc(key, -delta)
 
-    def delete(self, key: str) -> bool:
+    def delete(self, key: Any) -> bool:
         """Delete a key, and return whether it existed."""
-        return bool(self._connection.run(self._entries.remove_many([(fitting(key),)])))
+        return bool(self._run(self._entries.remove_many([_name(key)])))
 
-    def delete_many(self, *keys: str) -> list[Any]:
+    def delete_many(self, *keys: Any) -> list[Any]:
         """Delete keys, and return them all."""
-        self._connection.run(self._entries.remove_many([(fitting(key),) for key in keys]))
+        self._run(self._entries.remove_many([_name(key) for key in keys]))
         return [*keys]
 
     def clear(self) -> bool:
         """Delete all keys of this ``key_prefix``."""
-        self._connection.run(self._entries.values.db.clear())
+        self._run(self._entries.clear())
         return True
 
     def stats(self) -> CacheStats:

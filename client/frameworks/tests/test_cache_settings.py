@@ -1,0 +1,171 @@
+"""The settings of Django's and Flask's caches are understood, or refused or named when the cache is made."""
+
+import math
+from datetime import timedelta
+from pathlib import Path
+
+import flask
+import flask_caching
+import pytest
+from django.conf import settings
+from django.core import mail
+from django.core.cache import cache
+from django.core.exceptions import ImproperlyConfigured
+from django.test import override_settings
+
+from kvorum_client.backends import _patterns, _settings
+from kvorum_client.backends.connection import in_memory
+from kvorum_client.backends.django import KvorumCache, SessionStore
+from tests.support.markdown import code
+
+PAGE = (Path(__file__).parents[3] / "docs" / "python" / "django.md").read_text(encoding="utf-8")
+SECRET = "redis://:invented-secret@cache:6379/1"
+
+
+@pytest.fixture(autouse=True)
+def _fresh():
+    _settings.warn_once.cache_clear()
+    with in_memory():
+        yield
+
+
+def of_django(**params):
+    return KvorumCache("memory:", params)
+
+
+def of_flask(**config):
+    usual = {"CACHE_TYPE": "kvorum_client.backends.flask.KvorumCache", "CACHE_KVORUM_URL": "memory:"}
+    return flask_caching.Cache(flask.Flask("shop"), config=usual | config).cache
+
+
+def test_django_understands_text(caplog):
+    """Django alone would make 300 of most of these."""
+    timeouts = ["60", "0.5", "None", "", timedelta(hours=1), 0]
+    assert [of_django(TIMEOUT=each).default_timeout for each in timeouts] == [60, 0.5, None, 300, 3600, 0]
+    entries = ["1000", "1e5", "None", "0", 2.5]
+    limits = [of_django(OPTIONS={"MAX_ENTRIES": each})._limits[0] for each in entries]
+    assert limits == [1000, 100_000, math.inf, math.inf, 2]
+    assert [of_django(OPTIONS={"MAX_BYTES": each})._limits[1] for each in (" 30_000", "None")] == [30_000, math.inf]
+    flags = ["False", "0", "off", "True", "1"]
+    ignores = [of_django(OPTIONS={"IGNORE_EXCEPTIONS": each})._ignores_outages for each in flags]
+    assert ignores == [False, False, False, True, True]
+    assert [of_django(VERSION=each).version for each in ("2", "02", "v2")] == [2, "02", "v2"]
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize(
+    ("params", "words"),
+    [
+        ({"TIMEOUT": "5m"}, "TIMEOUT must be a number of seconds, not '5m'; it counts as 300"),
+        ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'; it counts as 300"),
+        ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'; it counts as True"),
+        ({"MAX_BYTES": 1000}, "move it into OPTIONS"),
+        ({"REVERSE_KEY_FUNCTION": "nowhere.reverse"}, "REVERSE_KEY_FUNCTION has no effect"),
+    ],
+)
+def test_django_warns_once_of_what_sites_already_run_with(params, words, caplog):
+    """Django makes a cache for each thread."""
+    assert [of_django(**params).add("key", 1) for _ in range(2)] == [True, False]
+    (message,) = caplog.messages
+    assert words in message
+
+
+def test_settings_of_django_redis_are_named_unless_the_option_decides(caplog):
+    """They keep having no effect."""
+    with override_settings(DJANGO_REDIS_IGNORE_EXCEPTIONS=True):
+        of_django(OPTIONS={"IGNORE_EXCEPTIONS": False})
+        assert caplog.messages == []
+        assert not of_django()._ignores_outages
+    with override_settings(DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS=True):
+        of_django()
+    assert "DJANGO_REDIS_IGNORE_EXCEPTIONS" in caplog.messages[0]
+    assert "DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS" in caplog.messages[1]
+
+
+def test_keys_follows_the_reverse_key_function():
+    """As in django-redis."""
+    made = of_django(KEY_FUNCTION=lambda key, *_: f"<{key}>", REVERSE_KEY_FUNCTION=lambda name: name[1:-1])
+    made.set("user:1", 1)
+    assert made.keys("user:*") == ["user:1"]
+
+
+def test_a_pattern_with_many_stars_ends():
+    """A regular expression that backtracks would take years."""
+    assert not _patterns.Pattern("*a" * 30 + "b").matches("a" * 1000)
+
+
+def test_flask_understands_text(caplog):
+    """0 is no limit on entries."""
+    thresholds = ["1000", "0", "", "None"]
+    assert [of_flask(CACHE_THRESHOLD=each)._limits[0] for each in thresholds] == [1000, *[math.inf] * 3]
+    assert [of_flask(CACHE_OPTIONS={"max_bytes": each})._limits[1] for each in ("3e6", "")] == [3e6, math.inf]
+    assert type(of_flask())("memory:", default_timeout="60").default_timeout == 60
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize("name", ["CACHE_REDIS_DB", "CACHE_REDIS_URL", "CACHE_REDIS_SENTINELS"])
+def test_flask_names_the_settings_of_redis(name, caplog):
+    """Caches that had databases of their own would now share their keys."""
+    assert of_flask(**{name: SECRET}).set("key", 1)
+    (message,) = caplog.messages
+    assert (name in message, "CACHE_KEY_PREFIX" in message, "invented-secret" in message) == (True, True, False)
+
+
+@pytest.mark.parametrize(
+    ("make", "name"),
+    [
+        (lambda: KvorumCache(SECRET, {}), "LOCATION"),
+        (lambda: KvorumCache([SECRET, SECRET], {}), "LOCATION"),
+        (lambda: KvorumCache(SECRET.encode(), {}), "LOCATION"),
+        (lambda: of_django(OPTIONS={"PASSWORD": "invented-secret"}), "PASSWORD"),
+        (lambda: of_django(OPTIONS={"MAX_BYTES": SECRET}), "MAX_BYTES"),
+        (lambda: of_flask(CACHE_KVORUM_URL=SECRET), "CACHE_KVORUM_URL"),
+        (lambda: of_flask(CACHE_KVORUM_URL=[SECRET]), "CACHE_KVORUM_URL"),
+        (lambda: of_flask(CACHE_OPTIONS={"password": "invented-secret"}), "password"),
+        (lambda: of_flask(CACHE_THRESHOLD=SECRET), "CACHE_THRESHOLD"),
+    ],
+)
+def test_a_refusal_names_the_setting_and_no_password(make, name):
+    """When the cache is made."""
+    with pytest.raises((ImproperlyConfigured, TypeError, ValueError), match=name) as refusal:
+        make()
+    assert "invented-secret" not in str(refusal.value)
+
+
+@pytest.mark.parametrize("library", ["environ", "django_cache_url"])
+def test_the_manual_takes_the_url_from_the_environment(library, monkeypatch):
+    """The library still parses its own URLs."""
+    (example,) = [each for each in code(PAGE, "py") if f"import {library}" in each]
+    url = "kvorums://host1:9090,host2:9090/shop?timeout=3"
+    for given, kind in ((url, "KvorumCache"), ("redis://host:6379/1", "RedisCache")):
+        monkeypatch.setenv("CACHE_URL", given)
+        exec(example, made := {})
+        assert made["CACHES"]["default"]["BACKEND"].endswith(kind)
+        if given == url:
+            with override_settings(CACHES=made["CACHES"]):
+                assert (cache._url, cache.add("key", 1)) == (url, True)
+
+
+def keeps_a_session():
+    session = SessionStore()
+    session["user"] = "ana"
+    session.save()
+    cache.clear()
+    return SessionStore(session.session_key).get("user") == "ana"
+
+
+@pytest.mark.parametrize("backend", ["locmem.LocMemCache", "dummy.DummyCache"])
+def test_a_test_with_its_own_cache_keeps_its_sessions(backend):
+    """With any runner."""
+    with override_settings(CACHES={"default": {"BACKEND": f"django.core.cache.backends.{backend}"}}):
+        assert keeps_a_session()
+
+
+def test_settings_with_a_local_cache_hold_sessions_only_under_a_test_runner(monkeypatch):
+    """The runners make the outbox."""
+    assert settings.CACHES["default"]["BACKEND"].endswith("LocMemCache")
+    monkeypatch.delattr(mail, "outbox", raising=False)
+    with pytest.raises(ImproperlyConfigured, match="must name a KvorumCache"):
+        SessionStore()
+    monkeypatch.setattr(mail, "outbox", [], raising=False)
+    assert keeps_a_session()
