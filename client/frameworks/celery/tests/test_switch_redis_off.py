@@ -136,7 +136,7 @@ def test_every_part_keeps_its_data_in_the_cluster(node, tmp_path, test, command,
 def test_the_settings_for_tests_leave_the_cluster_alone(node, tmp_path, test, command):
     """The same tests pass in memory."""
     url = f"{node.url}/{tmp_path.name}"
-    (tmp_path / "pyproject.toml").write_text(*code(PAGE, "toml"))
+    (tmp_path / "pytest.ini").write_text(*code(PAGE, "ini"))
 
     assert run(tmp_path, url, test, *command.split())
 
