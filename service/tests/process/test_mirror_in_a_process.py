@@ -20,7 +20,8 @@ from tests.support.waiting import eventually, until
 
 FORKS = """
 import asyncio, gc, os, signal, sys, time, kvorum
-from kvorum_client.database._blocking import blocking_mirror
+from concurrent.futures import ThreadPoolExecutor
+from kvorum_client.database._aio import mirror_feed
 from kvorum_client.database._blocking.loop_thread import loop_thread
 
 def in_child(work):
@@ -36,29 +37,28 @@ def follows():
     while mirror["k"] != number:
         time.sleep(0.01)
 
-def begins_with_the_inherited():
-    time.sleep(0.05)
-    assert mirror.age >= 0.05
+def closes_its_own():
     follows()
     mirror.close()
 
 def reads_on_the_clients_loop():
     async def read():
-        return mirror["k"]
-    time.sleep(0.01)
-    assert loop_thread().call(read()) >= 0
+        return mirror["k"], mirror.age
+    time.sleep(0.05)
+    assert loop_thread().call(read())[1] >= 0.05
     follows()
 
-def waits_if_the_inherited_is_old():
-    blocking_mirror.REFRESH_S_MAX, blocking_mirror.FORK_WAIT_S = 0, 60
+def each_thread_begins_current():
+    mirror_feed.FORK_SILENCE_S = 60
     number = db.increment("k")
     time.sleep(0.01)
-    assert mirror["k"] == number
+    with ThreadPoolExecutor(4) as threads:
+        assert [*threads.map(mirror.get, "kkkk")] == [number] * 4
 
 db = kvorum.connect(sys.argv[1])
 db.set("k", 0)
 mirror = db.mirror()
-for work in (begins_with_the_inherited, reads_on_the_clients_loop, waits_if_the_inherited_is_old):
+for work in (closes_its_own, reads_on_the_clients_loop, each_thread_begins_current):
     in_child(work)
 follows()
 

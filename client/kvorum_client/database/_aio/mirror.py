@@ -42,13 +42,12 @@ class BaseMirror(Mapping[Any, Any]):
         weakref.finalize(self, self._feed.close).atexit = False
 
     def _resume(self) -> None:
-        """Have a feed that is adrift go on."""
+        """Have the feed go on, if it is adrift."""
         raise NotImplementedError
 
     def _state(self) -> MirrorSnapshot | Exception:
         if not 0 <= monotonic() - self._checked_at < FORK_CHECK_S:
-            if self._feed.is_adrift:
-                self._resume()
+            self._resume()
             self._checked_at = monotonic()
         return self._feed.state
 
@@ -147,6 +146,8 @@ class AsyncMirror(BaseMirror):
 
     def _resume(self) -> None:
         """On the loop of the database, or else on the reader's. Without a loop, the snapshot only ages."""
+        if not self._feed.is_adrift:
+            return
         (caller := self._feed.caller).check_process()
         if caller.closed:
             self._feed.close()

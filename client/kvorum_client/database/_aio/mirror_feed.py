@@ -41,6 +41,10 @@ REFRESH_S: Final = 5.0
 REFRESH_S_MAX: Final = 15.0
 RETRY_S_MAX: Final = 60.0
 """The longest pause of a mirror that is too large or forbidden."""
+FORK_SILENCE_S: Final = 2.0
+"""A child's first read gives up on a cluster that is silent, or has no leader, for so long."""
+FORK_REFUSED_S: Final = 0.25
+"""The same if no address takes a connection. One address may lead to several nodes, so it gets a few tries."""
 
 _running: Final[set[object]] = set()
 """In a forked child also the parent's tasks: collecting those would close the parent's connections."""
@@ -59,7 +63,10 @@ class Feed:
 
     def __init__(self, db: Source, span: WatchRange, max_bytes: int) -> None:
         self._db, self._span, self._max_bytes = db, span, max_bytes
-        self._process = os.getpid()
+        self._process = self._settled_in = os.getpid()
+        """Where its tasks run, and where it was refreshed last or has given that up."""
+        self._leader_answered_in: int | None = None
+        """The process to which a leader has last told the newest version."""
         self.loop: asyncio.AbstractEventLoop | None = None
         self.state: MirrorSnapshot | Exception = RuntimeError("the mirror is not loaded: use await or async with")
         """The snapshot, or the error that reads raise."""
@@ -84,6 +91,11 @@ class Feed:
         """Whether its tasks have stayed behind, in a parent process or on a loop that has ended."""
         has_ended = (keeper := self._keeper) is not None and (keeper.done() or keeper.get_loop().is_closed())
         return not self.closed and (has_ended or self._process != os.getpid())
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether its snapshot is that of a parent process, and `refresh_after_fork` has yet to end."""
+        return not self.closed and self._settled_in != os.getpid()
 
     @property
     def age(self) -> float:
@@ -120,6 +132,30 @@ class Feed:
         except (TimeoutError, KvorumError) as problem:
             if isinstance(problem, KvorumError) and not _is_outage(problem):
                 raise
+
+    async def refresh_after_fork(self) -> None:
+        """Wait for a refresh while the cluster answers. An outage leaves the inherited snapshot, and raises nothing."""
+        clock = steady(asyncio.get_running_loop()).time
+        began, refresh = clock(), asyncio.create_task(self._try_to_refresh())
+        try:
+            while not refresh.done() and self.is_inherited and clock() < self._patience_until(began):
+                await asyncio.wait([refresh], timeout=FORK_REFUSED_S)
+        finally:
+            refresh.cancel()  # the keeper goes on
+        self._settled_in = os.getpid()
+
+    async def _try_to_refresh(self) -> None:
+        with contextlib.suppress(KvorumError):  # reads raise it, unless it is an outage
+            await self.refresh()
+
+    def _patience_until(self, began: float) -> float:
+        """Each answer prolongs the wait, but not that of a node without a leader."""
+        nodes = self.caller.nodes
+        if all(pool.address.unreachable for pool in nodes.pools.values()):
+            return began + FORK_REFUSED_S
+        has_leader = nodes.topology.leads or self._leader_answered_in == os.getpid()
+        answered_at = max(began, nodes.heard_at) if has_leader else began
+        return min(answered_at + FORK_SILENCE_S, began + self.caller.settings.timeout_s)
 
     def _start(self) -> None:
         """Refresh in the background from now on, outside the caller's trace."""
@@ -175,6 +211,7 @@ class Feed:
                 self._note(problem)
                 raise
             self._refreshed_at, self._refreshed_really_at = began
+            self._settled_in = os.getpid()
             self._due.clear()
             self._start()
             if (self._watcher is None or self._watcher.done()) and not isinstance(state := self.state, Exception):
@@ -240,6 +277,7 @@ class Feed:
         if isinstance(before := self.state, Exception):
             return False
         newest = await self._db.client.get_read_version(consistency="read_index")
+        self._leader_answered_in = os.getpid()
         if newest < before.version or not await self._is_same_history():
             return False
         with contextlib.suppress(TransactionTooOldError):

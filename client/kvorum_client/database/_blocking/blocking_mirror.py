@@ -2,16 +2,10 @@
 
 from __future__ import annotations
 
-from typing import Final, Self
+from typing import Self
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database._aio.mirror import BaseMirror
-from kvorum_client.database._aio.mirror_feed import REFRESH_S_MAX
 from kvorum_client.database._blocking.loop_thread import loop_thread
-from kvorum_client.errors import KvorumError
-
-FORK_WAIT_S: Final = 0.25
-"""A fork may be hours ago. So long may the first read of a child wait, if its data is older than a mirror gets."""
 
 
 class Mirror(BaseMirror):
@@ -32,12 +26,13 @@ class Mirror(BaseMirror):
         loop_thread().call(self._feed.refresh())
 
     def _resume(self) -> None:
-        thread = loop_thread()
-        self._feed.caller.check_process()
-        if self._feed.age <= REFRESH_S_MAX or thread.is_current:
-            self._feed.resume_soon(thread.loop)
+        """A fork may be hours ago, so a child's first read waits for newer data. The loop's own thread cannot wait."""
+        feed = self._feed
+        if not (feed.is_inherited or feed.is_adrift):
             return
-        try:
-            thread.call(self._feed.open(FORK_WAIT_S))
-        except KvorumError as problem:  # the read raises it
-            pass_on(problem)
+        thread = loop_thread()
+        feed.caller.check_process()
+        if feed.is_inherited and not thread.is_current:
+            thread.call(feed.refresh_after_fork())
+        else:
+            feed.resume_soon(thread.loop)

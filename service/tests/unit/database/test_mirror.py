@@ -11,12 +11,13 @@ import random
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
 import kvorum
 from kvorum_client._transactions.transaction import Transaction
-from kvorum_client.database._aio import mirror_snapshot
+from kvorum_client.database._aio import mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
 from tests.support.waiting import eventually, until
 from tests.unit.database.simulation import simulated
@@ -519,6 +520,63 @@ async def test_mirror_goes_on_if_its_loop_outlives_the_cancelling_of_its_tasks(s
     mirror._feed._cancel()
     await db.set("k", 1)
     await site.until(lambda: "k" in mirror, 20)
+
+
+def slow_down(site, child):
+    call = child.client._caller.call
+
+    async def slow_call(*arguments, **options):
+        await asyncio.sleep(1.5)
+        return await call(*arguments, **options)
+
+    child.client._caller.call = slow_call
+
+
+def crash_leader(site, child):
+    site.world.crash(site.world.leader().node_id, power=True)
+
+
+def refuse_connections(site, child):
+    for node in site.world.node_ids:
+        site.world.crash(node, power=True)
+
+
+def lose_quorum(site, child):
+    crash_leader(site, child)
+    site.world.crash(site.world.alive[0].node_id)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("trouble", "seen", "within_s"),
+    [
+        (lambda site, child: None, "new", 0.25),
+        (slow_down, "new", 15),
+        (crash_leader, "new", 2),
+        (lose_quorum, "old", 2.5),
+        (lambda site, child: site.cut("child"), "old", 2.5),
+        (refuse_connections, "old", 0.3),
+    ],
+)
+@simulated
+async def test_child_waits_for_as_long_as_the_cluster_answers(site, monkeypatch, trouble, seen, within_s):
+    """A fork leaves the feed with another process id and a new client, and without its tasks."""
+    parent, child = site.connect("parent"), site.connect("child")
+    await parent.set("k", "old")
+    mirror = await parent.mirror()
+    feed = mirror._feed
+    feed._cancel()
+    await parent.set("k", "new")
+    feed._db = child
+    monkeypatch.setattr(mirror_feed, "os", SimpleNamespace(getpid=lambda: 0))
+    trouble(site, child)
+    began = site.world.now()
+
+    await feed.refresh_after_fork()
+
+    assert (feed.state["k"], feed.is_inherited) == (seen, False)
+    assert site.world.now() - began < within_s
+    mirror.close()
 
 
 @pytest.mark.slow
