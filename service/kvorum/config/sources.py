@@ -80,7 +80,7 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
     """
     values: Values = {}
     for section, table in _tables(path).items():
-        if section in TUNING_SECTIONS:
+        if _only_tunes(section, table):
             keys = ", ".join(table) if isinstance(table, dict) else ""
             warnings.append(f"{path}: [{section}] is ignored, the storage engine has no such knobs: {keys}")
             _search(path, (section,), table, mistyped)
@@ -102,6 +102,14 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
                 warnings.append(_guess(problem, whole, table, mistyped))
             _search(path, (section,), table, mistyped)
     return values
+
+
+def _only_tunes(section: str, table: object) -> bool:
+    """The predecessor has a [cache] too. That section is kvorum's if one of its keys is, or resembles one."""
+    if section not in TUNING_SECTIONS:
+        return False
+    meant = [intended(section, key) for key in table] if isinstance(table, dict) else []
+    return not any(name is not None and name.section == section for name in meant)
 
 
 def _search(path: Path, place: tuple[str, ...], table: object, mistyped: Mistyped) -> None:

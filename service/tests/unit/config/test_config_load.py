@@ -144,6 +144,20 @@ def test_load_predecessors_file_starts_a_node(load: Load) -> None:
     assert settings.data_directory == Path("data/replicated/node_0")
 
 
+def test_load_section_cache_has_a_setting_beside_the_predecessors_knobs(load: Load) -> None:
+    """The knobs stay ignored, and a slip in the setting's name is no knob."""
+    knob = "[cache]\nhigh_priority_pool_ratio = 0.2\n"
+
+    settings, (warning,) = load(knob + "max_bytes = 4096")
+
+    assert settings.cache.max_bytes == 4096
+    assert "high_priority_pool_ratio" in warning
+    assert "[cache] is ignored, the storage engine has no such knobs" in load(knob)[1][0]
+    assert "did you mean [cache] max_bytes?" in load("[cache]\nmaxbytes = 4096")[1][0]
+    with pytest.raises(StartupError, match="max_bytes = -1 is not allowed; it must be a whole number from 0"):
+        load("[cache]\nmax_bytes = -1")
+
+
 def test_load_heartbeat_is_cut_to_staleness_and_timeout(load: Load) -> None:
     """The configured heartbeat is an upper bound: a third of the staleness, a fifth of the election timeout."""
     assert load(SEED_FILE)[0].heartbeat_interval_ms == 333
