@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import re
 import subprocess
@@ -172,6 +173,18 @@ def _samples():
 START = NOW - NOW % 600 - 1800
 
 
+def _of_the_cache(minute, pod):
+    """k-0 leads from minute 2 to 9, and then k-2. Each leader's cache gains 10 entries and 600 hits a minute."""
+    first, last = {0: (2, 9), 2: (10, 19)}.get(pod, (math.inf, math.inf))
+    samples = {"kvorum_cache_limit_bytes": 1000}
+    if first <= minute <= last:
+        samples['kvorum_cache_entries cache="shop"'] = 10 * (minute - first)
+        samples['kvorum_cache_hits_total cache="shop"'] = 600 * (minute - first)
+    elif minute == last + 1:  # a file of samples can't mark a series as stale
+        samples['kvorum_cache_entries cache="shop"'] = 0
+    return samples
+
+
 def _history():
     """
     Half an hour with 10 commits a minute, and a restore at minute 20. Each pod then has another address.
@@ -193,6 +206,7 @@ def _history():
             }
             if pod == 0:
                 samples['kvorum_raft_peer_match_lag_entries peer="2"'] = leaders if minute < 3 else 1
+            samples |= _of_the_cache(minute, pod)
             for series, value in samples.items():
                 name, *own = series.split()
                 labels = ",".join(['namespace="db"', 'job="history"', f'pod="k-{pod}"', f'instance="{life}"', *own])
@@ -265,6 +279,17 @@ def test_graphs_of_lags_leave_an_empty_pod_out(prometheus):
     """Its lag is a whole index."""
     assert set(_lines(prometheus, "Log entries that followers lack")["node 2"].values()) == {1}
     assert set(_lines(prometheus, "Apply lag per pod")["k-2"].values()) == {0}
+
+
+def test_graphs_of_a_cache_follow_the_leader(prometheus):
+    """A cache has one line. Its hits neither leap nor end when another pod begins to count from 0."""
+    entries, hits = (_lines(prometheus, title) for title in ("Entries of each cache", "Cache hits"))
+
+    assert set(entries) == set(hits) == {"shop", "no cache"}
+    assert [entries["shop"][minute] for minute in (9, 10, 12)] == [70, 0, 20]
+    assert all(5 <= hits["shop"][minute] <= 10.01 for minute in range(6, 20)), hits
+    assert entries["no cache"][0] == 0
+    assert not entries["no cache"].keys() & entries["shop"].keys()
 
 
 def test_history_of_the_pods_names_each_trouble_also_between_two_points(prometheus):

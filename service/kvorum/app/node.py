@@ -39,6 +39,7 @@ from kvorum.app.overview import Overview
 from kvorum.app.quota import StoreQuota
 from kvorum.app.rooms import connect_rooms
 from kvorum.app.volume import VolumeWatch
+from kvorum.cache.metrics import cache_metrics
 from kvorum.cluster.birth import Listed
 from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
 from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
@@ -165,7 +166,7 @@ class Node:
         self.pauses = CollectorPauses()
         self._backups = BackupRecord(self.executor, self.consensus.standing, self.log)
         self.consensus.cutter.archived_index = self._backups.archived_index
-        self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes)
+        self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes, self.cache.leader.caches)
         self.server.edge.overview = self._overview.text
         self._warning = ALGORITHMS[settings.consensus.algorithm].warning
         self.started = False
@@ -468,6 +469,7 @@ class Node:
                 lambda: log_metrics(self.log),
                 lambda: store_metrics(self.engine, self.executor, self.quota, self.consensus.upkeep),
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
+                lambda: cache_metrics(self.cache.leader.caches, named=self._metrics_show_names()),
                 lambda: volume_metrics(self.directory.path),
                 self._backups.metrics,
                 lambda: edge_metrics(self.server),
@@ -477,6 +479,11 @@ class Node:
                 lambda: self.scaler.metrics() if self.scaler is not None else (),
             ]
         )
+
+    def _metrics_show_names(self) -> bool:
+        """`/metrics` needs no token, and the name of a cache counts as a key."""
+        names = self.settings.http.queue_names
+        return names == "always" or (names == "open" and not self.server.edge.access.closed)
 
     def status(self) -> dict[str, object]:
         """What `GET /status` answers: what `kvorum status` shows, for this node."""

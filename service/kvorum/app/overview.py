@@ -2,7 +2,8 @@
 What a node tells a console about itself: checks, sizes, and its traffic of the last five minutes.
 
 Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file, and on a closed
-cluster only those who have logged in get sizes, traffic and the names of machines and zones.
+cluster only those who have logged in get sizes, traffic and the names of machines and zones. The name of a cache counts
+as a key, and needs the right to read it.
 """
 
 from __future__ import annotations
@@ -14,13 +15,18 @@ from collections import deque
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cache.metrics import cache_overview
 from kvorum.core.errors import ErrorCode
+from kvorum.core.operations import DEFAULT_FAMILY
+from kvorum.security.accounts import Right
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from kvorum.cache.caches import Caches
     from kvorum.consensus.consensus import Consensus
+    from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.edge import Edge
 
 STEP_S: Final = 2.0
@@ -42,8 +48,10 @@ class Overview:
         edge: Edge,
         status: Callable[[], Mapping[str, Any]],
         sizes: Callable[[], Mapping[str, int]],
+        caches: Caches,
     ) -> None:
         self._consensus, self._edge, self._status, self._sizes = consensus, edge, status, sizes
+        self._caches = caches
         # A watch mostly waits, and status calls are no traffic.
         kinds = {name: kind for name, kind in METHODS.items() if kind is not CallKind.LOCAL and name != "watch"}
         self._counted = [edge.methods[name] for name in kinds]
@@ -90,9 +98,19 @@ class Overview:
         now = self._consensus.clock()
         text, written_at = self._texts.get(with_figures, ("", -math.inf))
         if now - written_at >= KEPT_S:
-            text = json.dumps(self._fields(with_figures=with_figures), separators=(",", ":"))
+            fields = self._fields(with_figures=with_figures)
+            if with_figures:
+                access = self._edge.access
+                fields["caches"] = self._readable_caches(access.rights_of(access.user_of()))
+            text = json.dumps(fields, separators=(",", ":"))
             self._texts[with_figures] = text, now
         return text
+
+    def _readable_caches(self, rights: Rights | None) -> dict[str, Any]:
+        def may_read(name: bytes) -> bool:
+            return rights is None or rights.key(Right.READ, DEFAULT_FAMILY, name) is None
+
+        return cache_overview(self._caches, may_read)
 
     def _fields(self, *, with_figures: bool) -> dict[str, Any]:
         status = dict(self._status())

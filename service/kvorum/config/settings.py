@@ -187,7 +187,7 @@ class Http(Section):
     queue_metrics_max: Annotated[int, Field(ge=0, le=2000)] = 200
     """Queues that have metrics, and as many schedules. 0: the node does not look for any."""
     queue_names: Annotated[Literal["open", "always", "never"], BeforeValidator(_lower)] = "open"
-    """When those metrics have names in their labels, and not digests. `open`: while the cluster is open."""
+    """When the metrics of queues and caches have names, and not digests. `open`: while the cluster is open."""
 
 
 class Console(Section):

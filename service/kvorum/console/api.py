@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import coordination, edits, history, keys, schedules, tasks
+from kvorum.console import caches, coordination, edits, history, keys, schedules, tasks
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -92,7 +92,10 @@ class Api:
     async def answer(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> dict[str, Any]:
         """Answer a request that the source has admitted; raises RefusedError."""
         if name == "cluster":
-            return await self._cluster.current(visitor)
+            view = await self._cluster.of(visitor)
+            return await view.current()
+        if name == "caches":
+            return await caches.listing(self._source, await self._cluster.of(visitor))
         function = READS.get(name) or WRITES.get(name)
         if function is None:
             raise RefusedError("invalid", "The console has no such request; reload the page.")

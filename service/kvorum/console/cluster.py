@@ -64,20 +64,19 @@ class ClusterViews:
         self._public = ClusterView(source, STRANGER)
         self._views: dict[Visitor, ClusterView] = {}
 
-    async def current(self, visitor: Visitor) -> dict[str, Any]:
-        """For the page. A token that does not count gets what everybody gets."""
+    async def of(self, visitor: Visitor) -> ClusterView:
+        """A token that does not count gets what everybody gets."""
         if not (visitor.token and self._source.has_login):
-            return await self._public.current()
+            return self._public
         try:
             await self._source.session(visitor)
         except (RefusedError, KvorumError):
-            return await self._public.current()
+            return self._public
         view = self._views.pop(visitor) if visitor in self._views else ClusterView(self._source, visitor)
         self._views[visitor] = view
-        current = await view.current()
         if len(self._views) > VIEWS_MAX:
             await self._views.pop(next(iter(self._views))).close()
-        return current
+        return view
 
     async def close(self) -> None:
         """Close all clients."""
@@ -95,6 +94,8 @@ class ClusterView:
         self._answers: dict[int, Answer] = {}
         self._best: Answer | None = None
         """Of the node that knew most when one answered last."""
+        self.leader: Answer | None = None
+        """The leader's, if the leader has answered for the `current` view."""
         self._others: set[str] = set()
         """Members that are asked beside the source's endpoints."""
         self._flaw = ""
@@ -149,6 +150,7 @@ class ClusterView:
                 answers = [each for each in answers if each.status.cluster_id in {ours, "", None}]
         self._answers |= {answer.status.node_id: answer for answer in answers}
         self._best = max(answers, key=_knowledge, default=self._best)
+        self.leader = _of_the_leader(answers)
         return {answer.status.node_id for answer in answers}
 
     def _describe(self, fresh: set[int]) -> dict[str, Any]:
@@ -240,6 +242,12 @@ class ClusterView:
         """Close the clients."""
         for client in list(self._clients.values()):
             await client.close()
+
+
+def _of_the_leader(answers: list[Answer]) -> Answer | None:
+    """A node that takes itself for the leader is none if another node knows a later term."""
+    best = max(answers, key=_knowledge, default=None)
+    return best if best is not None and best.status.role == "leader" else None
 
 
 def _own_health(answer: Answer) -> dict[str, Any]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.process.metrics_page import PAGE, documented, exported
+from tests.support.caches import use_cache
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -23,6 +24,7 @@ async def test_metrics_page_and_running_nodes_agree(make_cluster: Callable[..., 
     """Every metric of a cluster stands on the page with its type and labels, and nothing else does."""
     cluster = make_cluster()
     leader = await cluster.serve()
+    await use_cache(f"{cluster.url}?timeout=60", "pages")
     status, scrape = await asyncio.to_thread(leader.http, "/metrics")
     assert status == 200, scrape
     scrapes = [scrape, *[(await asyncio.to_thread(node.http, "/metrics"))[1] for node in await cluster.followers()]]

@@ -1,6 +1,7 @@
 // The frame of the page: navigation, the login, and the view that the address names.
 
 import { byTaskView } from "./by_task.js";
+import { cachesView } from "./caches.js";
 import { clusterView, verdict } from "./cluster.js";
 import { deadLettersView, leasesView, locksView, queuesView } from "./coordination.js";
 import { h, patch } from "./dom.js";
@@ -27,6 +28,7 @@ const VIEWS = [
   ["schedules", "Schedules", "tasks", schedulesView],
   ["queues", "Queues", "queues", queuesView],
   ["dead-letters", "Dead letters", "queues", deadLettersView],
+  ["caches", "Caches", "caches", cachesView],
   ["runbooks", "Runbooks", "runbooks", runbooksView],
   ["login", "Log in", "", () => ({ draw: () => loginForm("Use the token of a kvorum user.") })],
 ];
