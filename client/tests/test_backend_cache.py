@@ -458,3 +458,11 @@ def test_an_imported_row_hides_no_later_write(kvorum_db):
         cache._entries._gauge.sweeps_at = math.inf
         assert all(cache.set(key, bytes(5000)) for key in ("report", *"abcdef"))
         assert held(cache, ["report", "f"]) == ["f"]
+
+
+def test_a_sweep_counts_all_rows_of_a_commit_that_fill_several_pages(kvorum_db, monkeypatch):
+    """They have one version, so the first page does not show that others have done the rest."""
+    monkeypatch.setattr(_ledger, "PAGE", 50)
+    cache, values = Cache(kvorum_db), {(str(number),): b"" for number in range(120)}
+    cache._connection.run(cache._entries.set_many(values, math.inf))
+    assert kvorum_db.count(("kvorum.cache", "default", "ledger", "", "entry")) == 120

@@ -33,6 +33,7 @@ DEADLINE_STEPS: Final = 16
 """A deadline is rounded by at most one part in so many of its timeout, so that there are few totals."""
 STATE_TTL_S: Final = 30 * 86_400
 STAMP_BYTES: Final = 10
+LAST_IN_COMMIT: Final = 0xFFFF
 
 _fields: Final[Any] = unpack
 
@@ -96,8 +97,9 @@ def note(book: AsyncTransaction, name: str | bytes, size: int, until: float, *, 
     book.set_versionstamped_key("log", pack((name, size, until, counts_until, is_spared)), ttl=ttl)
 
 
-def _stamp_of(version: int) -> Versionstamp:
-    return Versionstamp(version.to_bytes(STAMP_BYTES))
+def _last_stamp_of(version: int) -> Versionstamp:
+    """The highest stamp of a version: the rows of one commit differ only in the second field."""
+    return Versionstamp(version.to_bytes(STAMP_BYTES), LAST_IN_COMMIT)
 
 
 def _are_few(some: Sequence[Row], rows: Sequence[Row]) -> bool:
@@ -129,7 +131,7 @@ class Ledger:
 
     def has_counted(self, version: int) -> bool:
         """Whether a row that is newer than a version has been counted."""
-        return self.state.counted is not None and self.state.counted > _stamp_of(version)
+        return self.state.counted is not None and self.state.counted > _last_stamp_of(version)
 
     def exceeds(self, budget: Budget) -> bool:
         """Whether the entries that have not expired are more than a budget."""
@@ -148,7 +150,7 @@ class Ledger:
 
     async def count_new(self, version: int, oldest_version: int) -> bool:
         """Count a page of new rows; returns whether that was all. The store's history begins at ``oldest_version``."""
-        state, oldest = self.state, _stamp_of(oldest_version)
+        state, oldest = self.state, _last_stamp_of(oldest_version)
         if state.counted is not None and state.counted <= oldest:  # after a pause, nothing is recent any more
             state.older = state.newer = 0
         rows = await self._rows_after(state.counted, PAGE)
@@ -206,7 +208,7 @@ class Ledger:
 
     async def take_imported(self, version: int, limit: int) -> list[Row]:
         """Delete rows from a cluster with higher versions. After the last ones, the whole log is counted anew."""
-        rows = await self._rows_after(_stamp_of(version), limit)
+        rows = await self._rows_after(_last_stamp_of(version), limit)
         self._book.delete_many([("log", row.stamp) for row in rows])
         if len(rows) < limit:
             self._book.clear("entry")

@@ -42,7 +42,7 @@ COMMIT_BYTES: Final = 4_000_000
 COMMIT_VALUES: Final = 250
 """With the longest keys, each named twice, they still fit into a transaction beside `COMMIT_BYTES`."""
 VALUE_BYTES_MAX: Final = 1_000_000_000
-COMPARED_BYTES_MAX: Final = 16_000
+COMPARED_BYTES_MAX: Final = 100_000
 """To send a larger value back as a commit's condition costs more than to read it again."""
 UPLOAD_TTL_S = 600.0
 UPLOADS_MAX: Final = 3
