@@ -10,7 +10,9 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import logging
 import re
+import sys
 from typing import Any, Final
 
 NO_SERIALIZER: Final = (None, None, "application/x-kvorum-nothing")
@@ -30,6 +32,17 @@ def shown(url: str) -> str:
     return re.sub(r"(?s)//.*@", "//", place)
 
 
+@functools.cache
+def _warn_of_message_queue() -> None:
+    """Once in a process. It is no error: servers that all use ``message_queue`` do reach each other through kombu."""
+    logging.getLogger("kvorum").warning(
+        "Socket.IO's message_queue=URL and KombuManager exchange no messages with a KvorumManager. "
+        "Import KvorumManager from kvorum_client.backends.socketio. "
+        "In a server, write SocketIO(app, client_manager=KvorumManager(URL)). "
+        "In other processes, write KvorumManager(URL, write_only=True).emit(event, data)"
+    )
+
+
 def _teach() -> None:
     from kombu import Connection, transport  # noqa: PLC0415 - may fail
     from kombu.utils import url as urls  # noqa: PLC0415
@@ -43,6 +56,9 @@ def _teach() -> None:
         if isinstance(hostname, str) and not kwargs.get("transport") and (found := _TAKEN_FOR_A_HOST.match(hostname)):
             hostname = f"kvorum+{found[1]}://{hostname[found.end() :]}"
         initialise(self, hostname, *args, **kwargs)
+        caller = sys._getframe(1).f_globals.get("__name__")  # noqa: SLF001 - documented
+        if caller == "socketio.kombu_manager" and re.match(r"kvorums?[:+]", str(hostname)):
+            _warn_of_message_queue()
 
     @functools.wraps(sanitize)
     def with_several_ports(url: Any, *args: Any, **kwargs: Any) -> Any:
