@@ -1,8 +1,10 @@
 """Each URL of kvorum reaches kvorum, wherever Celery and kombu handle it. Other URLs stay as they are."""
 
 import pickle
+import re
 import subprocess
 import sys
+from pathlib import Path
 from urllib.parse import quote
 
 import pytest
@@ -252,3 +254,27 @@ def test_fixture_kvorum_backends_keeps_messages_and_results_in_memory(url, reque
     assert app.control.purge() == 2
     with kvorum.connect(url) as real:
         assert not (real / _urls.SUBSPACE / "result").count()
+
+
+def test_kombu_alone_runs_the_example_of_the_manual():
+    """In a new process, where nothing else has loaded kombu's entry points."""
+    page = (Path(__file__).parents[4] / "docs" / "celery.md").read_text()
+    example = page.partition("## kombu without Celery")[2].split("```")[1].removeprefix("py")
+    program = example.replace("kvorum://localhost/shop", "kvorum+memory://") + "print(message.payload)"
+    assert python("-c", program) == "{'order': 7}"
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "kvorum://:Xq7?Zk9@h/app",
+        "kvorum://u:Xq7,a=Zk9@h/app",
+        "kvorum://:Xq7/Zk9@h/app",
+        "kvorum://h/app?password=Xq7@Zk9",
+        "kvorum://h/app&password=Xq7",
+        "kvorum://:Xq7",
+    ],
+)
+def test_banner_shows_no_piece_of_a_password(url):
+    """Celery prints the URL before kvorum can refuse it."""
+    assert not re.search("Xq7|Zk9", _urls.shown(url))
