@@ -41,7 +41,7 @@ function draw(found) {
     card(null, null,
       found.rows.length
         ? table(COLUMNS, found.rows.map(row))
-        : empty("No caches", "A cache with the option in_memory appears here after its first write."),
+        : empty("No caches to show", "A cache with the option in_memory appears here after its first write."),
       others > 0 && h("p.muted.foot", `Not shown: ${counted(others, "cache")} outside of what you may read.`)),
   ];
 }
