@@ -8,7 +8,6 @@ import re
 from collections import Counter
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import quote
 
 from kvorum.cache.caches import CACHES_MAX
 from kvorum.observe.metrics import Metric, gauge
@@ -33,10 +32,14 @@ _ZERO: Final = 0x14
 _NUMBER_BYTES_MAX: Final = 8
 
 
+def _percent_encoded(character: str) -> str:
+    return "%" + character.encode(errors="surrogateescape").hex("%").upper()
+
+
 def _escaped(data: bytes, reserved: str) -> str:
     """Text with percent signs for the reserved characters, for invisible ones, and for bytes that are no UTF-8."""
     return "".join(
-        each if each.isprintable() and each not in reserved else quote(each, safe="", errors="surrogateescape")
+        each if each.isprintable() and each not in reserved else _percent_encoded(each)
         for each in data.decode(errors="surrogateescape")
     )
 
