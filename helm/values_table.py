@@ -20,6 +20,7 @@ KEY = re.compile(r"^( *)([A-Za-z]+):(?: (.*))?$")
 ADDED = (
     "access",
     "backup",
+    "cache",
     "closed",
     "console",
     "jobs",

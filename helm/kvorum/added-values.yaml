@@ -47,6 +47,8 @@ backup:
     existingClaim: ''
     size: 16Gi
     storageClassName: ''
+cache:
+  maxBytes: ''
 closed: true
 console:
   hosts: []

@@ -110,7 +110,11 @@ tls:
   # -- Further names by which clients call the cluster, for certificates that are made here.
   extraNames: []
 
-# -- CPU and memory. There is no CPU limit, because a throttled leader looks like a dead one. Block cache and write buffers take up to 512 MiB by default; the rest is Python.
+cache:
+  # -- Limit of the memory cache, as in 512Mi or 1G; 0: no cache. It is refused unless 1.3 times as much fits into resources.limits.memory, beside a node's usual 768Mi. Empty: 128Mi, or less if that does not fit.
+  maxBytes: ""
+
+# -- CPU and memory. There is no CPU limit, because a throttled leader looks like a dead one. Block cache and write buffers take up to 512 MiB by default; the rest is for Python and the memory cache.
 resources:
   requests:
     cpu: 100m

@@ -195,6 +195,9 @@ template:
   "peers" .Values.tls.peers
   "required" .Values.tls.required) -}}
 {{- end -}}
+{{- with include "kvorum.cache.maxBytes" . -}}
+{{- $_ := set $sections "cache" (dict "max_bytes" (int64 .)) -}}
+{{- end -}}
 {{- with include "kvorum.restore.settings" . -}}
 {{- $_ := set $sections "restore" (fromYaml .) -}}
 {{- end -}}

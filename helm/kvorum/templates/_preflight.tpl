@@ -51,10 +51,12 @@ pending: |-
 
 {{- define "kvorum.tlsStep" -}}{{ ternary "none" .Values.tls.peers (eq .Values.tls.mode "none") }}{{- end -}}
 
-{{/* A quantity of Kubernetes in bytes. */}}
+{{/* A quantity of Kubernetes in bytes; 0 if it is none. Helm reads a large number as in 2e+09. */}}
 {{- define "kvorum.bytes" -}}
 {{- $units := dict "m" 1e-3 "" 1 "k" 1e3 "K" 1e3 "M" 1e6 "G" 1e9 "T" 1e12 "P" 1e15 "Ki" 0x1p10 "Mi" 0x1p20 "Gi" 0x1p30 "Ti" 0x1p40 "Pi" 0x1p50 -}}
-{{- mulf (regexFind "^[0-9.]+" .) (get $units (regexFind "[A-Za-z]*$" .)) | int64 -}}
+{{- $text := toString . | trim -}}
+{{- $number := regexFind "^\\+?[0-9.]+([eE][-+]?[0-9]+)?" $text -}}
+{{- mulf $number (get $units (trimPrefix $number $text)) | int64 -}}
 {{- end -}}
 
 {{/* Pods understand each other only if their steps are neighbours; otherwise the rollout would hang. */}}
