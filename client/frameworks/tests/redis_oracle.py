@@ -194,7 +194,7 @@ class DjangoRedis(Django):
 
     def make(self, cache, call):
         result = super().make(cache, call)
-        if call.name == "keys":
+        if call.name == "keys" and not isinstance(result, Raised):
             return sorted(result)
         return steps(result) if call.name == "ttl" else result
 

@@ -89,6 +89,11 @@ def test_keys_follows_the_reverse_key_function():
     assert made.keys("user:*") == ["user:1"]
 
 
+def test_the_end_of_a_pattern_closes_a_set():
+    """A backslash at the end stands for itself."""
+    assert [_patterns.Pattern("[\\]\\").matches(key) for key in ("]", "\\", "[")] == [True, True, False]
+
+
 def test_a_pattern_with_many_stars_ends():
     """A regular expression that backtracks would take years."""
     assert not _patterns.Pattern("*a" * 30 + "b").matches("a" * 1000)

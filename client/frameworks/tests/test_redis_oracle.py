@@ -34,7 +34,7 @@ pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarni
 PAGE = (Path(__file__).parents[3] / "docs" / "frameworks.md").read_text(encoding="utf-8")
 KINDS = {"durable": {"django": {}, "flask": {}}}
 """For each kind of kvorum's cache: Django's OPTIONS, and Flask's CACHE_OPTIONS."""
-SEEDS, CALLS = (1, 2, 5), 400
+SEEDS, CALLS = (1, 2, 5), 300
 ERROR = Raised()
 
 

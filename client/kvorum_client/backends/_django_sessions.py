@@ -24,18 +24,12 @@ with extra("django"):
 _FAILS_FOR_S: Final = 5
 
 
-class HoldsSessions:
-    """A cache whose database also holds the sessions."""
-
-    key_prefix: str
-    _connection: Connection
-
-
 def _place() -> tuple[Connection, str]:
     """The database of the sessions, and their prefix."""
     cache = caches[settings.SESSION_CACHE_ALIAS]
-    if isinstance(cache, HoldsSessions):
-        return cache._connection, cache.key_prefix  # noqa: SLF001 - of this module
+    connection = getattr(cache, "_connection", None)  # the module of KvorumCache imports this one
+    if isinstance(connection, Connection):
+        return connection, cache.key_prefix
     if _is_under_test():
         return Connection("memory:", pinned=False), cache.key_prefix
     msg = f"SESSION_CACHE_ALIAS must name a KvorumCache, but {settings.SESSION_CACHE_ALIAS!r} is {type(cache)}"

@@ -13,7 +13,7 @@ from kvorum_client.backends.values import KEY_CHARACTERS_MAX
 
 _MEMBER: Final = rb"\\(?P<quoted>.)|(?P<first>[^\]])-(?P<last>.)|(?P<plain>[^\]])"
 _TOKEN: Final = re.compile(
-    rb"(?P<star>\*)|(?P<any>\?)|\[(?P<negation>\^?)(?P<members>(?:%b)*+)\]?|\\?(?P<literal>.)" % _MEMBER, re.DOTALL
+    rb"(?P<star>\*)|(?P<any>\?)|\[(?P<negation>\^?)(?P<members>(?:%b)*)\]?|\\?(?P<literal>.)" % _MEMBER, re.DOTALL
 )
 _MEMBERS: Final = re.compile(_MEMBER, re.DOTALL)
 

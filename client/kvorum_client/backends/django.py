@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client.backends import _django_settings, _patterns
 from kvorum_client.backends._django_requests import run_in_request
-from kvorum_client.backends._django_sessions import HoldsSessions, SessionStore
+from kvorum_client.backends._django_sessions import SessionStore
 from kvorum_client.backends._entries import CacheStats, Entries
 from kvorum_client.backends._lock import CacheLock, LockError
 from kvorum_client.backends._places import forget_settings, note_setting
@@ -78,7 +78,7 @@ def _follow_settings(*, setting: str, value: Any, enter: bool, **_: Any) -> None
 setting_changed.connect(_follow_settings)
 
 
-class KvorumCache(BaseCache, HoldsSessions):
+class KvorumCache(BaseCache):
     """A Django cache back end. ``LOCATION`` is a URL of `kvorum.connect`; by default the URL in KVORUM_URL."""
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:

@@ -127,7 +127,7 @@ class KvorumCache(BaseCache):
         values, is_kept = {_name(key): self.serializer.dumps(value) or b""}, _is_session(key)
         return self._run(self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept))
 
-    def inc(self, key: Any, delta: int = 1) -> Any:
+    def inc(self, key: Any, delta: Any = 1) -> Any:
         """Atomically add to a number, and return the sum. A missing key counts as 0, and gets no timeout."""
         if isinstance(delta, str):
             delta = whole_number("delta", delta)
