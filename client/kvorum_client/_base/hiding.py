@@ -50,7 +50,7 @@ def _is_secret(name: object) -> bool:
 
 def _hidden(text: str) -> str:
     """All secrets are found before any is hidden: a login may seem to hold an option, and an option a login."""
-    pieces, shown_from = [], 0
+    pieces, shown_from = list[str](), 0
     for start, end in sorted(_secrets_in(text)):
         if start > shown_from or not pieces:
             pieces += [text[shown_from:start], MASK]

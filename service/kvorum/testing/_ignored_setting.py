@@ -21,9 +21,7 @@ _SECTIONS: Final = {
 }
 """The files in which pytest looks for its settings, each with the section that it reads."""
 
-_LINE: Final = re.compile(
-    r"""^[ \t]*[\w."']*kvorum[_-]tests?["']?[ \t]*[=:][ \t"'“]*(\w*)""", re.IGNORECASE | re.MULTILINE
-)
+_LINE: Final = re.compile(r"""\s*[\w."']*kvorum(?:_|-)tests?["']?\s*[=:][\s"'“]*(\w*)""", re.IGNORECASE)
 
 
 class Line(NamedTuple):
@@ -51,6 +49,7 @@ def first_line(files: Iterable[Path]) -> Line | None:
             data = file.read_bytes()
         except OSError:
             continue
-        if found := _LINE.search(data.decode(json.detect_encoding(data), "replace")):
-            return Line(file, found[1])
+        for line in data.decode(json.detect_encoding(data), "replace").splitlines():
+            if found := _LINE.match(line):
+                return Line(file, found[1])
     return None

@@ -22,7 +22,7 @@ PYPROJECT = {"pyproject.toml": f"[tool.pytest.ini_options]\n{TOML}"}
         (PYPROJECT | {"pytest.ini": ""}, [], True, f"{INI} below [pytest] in"),
         ({"pyproject.toml": f"[pytest]\n{TOML}"}, [], True, f"{TOML} below [tool.pytest.ini_options]"),
         ({"tox.ini": f"[pytest]\n[flake8]\n{INI}"}, [], True, "has followed it"),
-        ({"pytest.ini": "[pytest]\nKVORUM-TESTS: isolated"}, [], True, "has followed it"),
+        ({"pytest.ini": "[pytest]\nKVORUM-TESTS:\xa0isolated"}, [], True, "has followed it"),
         ({"pytest.ini": f"[pytest]\n# {INI}"}, [], False, ""),
         (PYPROJECT | {"pytest.ini": "[pytest]\nkvorum_tests ="}, [], False, ""),
         (PYPROJECT, ["-o", "kvorum_tests="], False, ""),
@@ -34,7 +34,7 @@ def test_setting_is_followed_or_told_of(files, arguments, is_isolated, notice, t
     """A run with a file of its own may want the real databases, so it is only told."""
     for name, text in files.items():
         (tmp_path / name).parent.mkdir(exist_ok=True)
-        (tmp_path / name).write_text(text)
+        (tmp_path / name).write_text(text, encoding="utf-8")
     isolations, lines = [], []
     monkeypatch.setattr(_at_once, "isolate", lambda **how: isolations.append(how))  # it cannot be undone
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
