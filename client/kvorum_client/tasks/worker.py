@@ -136,14 +136,7 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
     source = app.connection.source
     try:
         if source is None or isinstance(source, str):
-            check_url(source)
-            url = (source or os.environ["KVORUM_URL"]).lower()
-            if re.search(r"^\W*memory:|[?&]exclusive=(true|1)", url):
-                msg = "a worker's processes cannot share memory: or an exclusive directory; use file: or kvorum://"
-                raise ValueError(msg)
-            if re.match(r"\W*file:", url):
-                _import_server()
-            _ = app.connection._url  # noqa: SLF001 - chooses the directory, so that all forks inherit one choice
+            _prepare_url(app, source)
         else:
             _ = app.db
         if len(queues := [*dict.fromkeys(map(must_be_name, queues))]) > QUEUES_MAX:
@@ -152,6 +145,18 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
     except (TypeError, ValueError) as problem:
         raise UsageError(str(problem)) from None
     return queues
+
+
+def _prepare_url(app: Tasks, source: str | None) -> None:
+    """Refuse a URL that the processes of a worker cannot share."""
+    check_url(source)
+    url = (source or os.environ["KVORUM_URL"]).lower()
+    if re.search(r"^\W*memory:|[?&]exclusive=(true|1)", url):
+        msg = "a worker's processes cannot share memory: or an exclusive directory; use file: or kvorum://"
+        raise ValueError(msg)
+    if re.match(r"\W*file:", url):
+        _import_server()
+    _ = app.connection._url  # noqa: SLF001 - chooses the directory, so that all forks inherit one choice
 
 
 def _import_server() -> None:

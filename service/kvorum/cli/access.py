@@ -220,8 +220,11 @@ def check_place(where: str | None, prefix: str | None) -> None:
         note(f"* is no wildcard: this grant is for keys that begin with exactly {prefix!r}")
     elif prefix and (stray := stray_in(prefix)):
         note(f"the prefix {prefix!r} has {stray}, which counts as part of the keys")
-    if where is None:
-        return
+    if where is not None:
+        _check_subspace(where)
+
+
+def _check_subspace(where: str) -> None:
     if "://" in where:
         path = split(hide_secrets(where)).path.strip("/")
         usage_error(f"leave out the host: {path}" if path else "the URL names no part; --everything means all keys")
