@@ -17,6 +17,7 @@ from kvorum_client.database._aio.url import Address, Resolved, parse_again
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
+    from kvorum_client._calls.cache import CacheCalls
 
 __all__ = [
     "PAUSE_S",
@@ -26,6 +27,7 @@ __all__ = [
     "Outage",
     "Resolved",
     "around_write",
+    "cache_calls",
     "hide_secrets",
     "isolation",
     "keep_former_paths",
@@ -40,6 +42,11 @@ __all__ = [
 
 around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
 """A task with a soft timeout sets it."""
+
+
+def cache_calls(client: KvorumClient) -> CacheCalls:
+    """The calls of the memory cache. Ask for each call: a forked child has others."""
+    return client._cache  # noqa: SLF001 - of this package
 
 
 def note_served(client: KvorumClient) -> None:

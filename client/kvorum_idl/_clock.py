@@ -47,6 +47,13 @@ def may_be_patched() -> bool:
     return type(time.time_ns) is not BuiltinFunctionType or "time_machine" in sys.modules
 
 
+def patched_wall_ms() -> int | None:
+    """`wall` in milliseconds if a test may have patched it; None if it is the machine's."""
+    if type(time.time) is BuiltinFunctionType and "time_machine" not in sys.modules:
+        return None
+    return max(1, round(time.time() * 1000))
+
+
 def machine_ns() -> int:
     """The true date, in nanoseconds since 1970."""
     if "time_machine" not in sys.modules or sys.platform == "win32":

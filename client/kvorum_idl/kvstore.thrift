@@ -551,11 +551,15 @@ struct ListLeasesResponse {
 
 // --- the memory cache ----------------------------------------------------------------------------------------------
 
-/** `cache` names a cache, and counts as a key for rights. With `keys_only` it tells the TTLs and not the values. */
+/**
+ * `cache` names a cache, and counts as a key for rights. With `keys_only` it tells the TTLs and not the values.
+ * `now_ms`, here and below, is for tests that move their clock: the date by which entries end, instead of the leader's.
+ */
 struct CacheGetRequest {
   1: required binary cache,
   2: required list<binary> keys,
   3: optional bool keys_only,
+  10: optional i64 now_ms,
   20: optional i64 deadline_ms,
   21: optional string consistency,
 }
@@ -575,6 +579,7 @@ struct CacheKeysRequest {
   1: required binary cache,
   2: optional binary prefix,
   3: optional binary cursor,
+  10: optional i64 now_ms,
   20: optional i64 deadline_ms,
   21: optional string consistency,
 }
@@ -605,6 +610,7 @@ struct CacheWriteRequest {
   7: optional i64 max_entries,
   8: optional i64 epoch = 0,
   9: optional binary abandoned,
+  10: optional i64 now_ms,
   20: optional i64 deadline_ms,
   22: optional binary client_id,
   23: optional i64 request_id,

@@ -17,13 +17,18 @@ def _tables():
 
 
 class OnKvorum:
+    in_memory = False
+
     @pytest.fixture(autouse=True)
     def _caches(self, request):
         # pytest gives no parameters to a TestCase, so each kind of database has a class.
         on_cluster = type(self).__name__.endswith("OnCluster")
         url = request.getfixturevalue("cluster").url if on_cluster else request.getfixturevalue("shared_file")
         backend = "kvorum_client.backends.django.KvorumCache"
-        with override_settings(CACHES=cache_tests.caches_setting_for_tests(BACKEND=backend, LOCATION=url)):
+        caches = cache_tests.caches_setting_for_tests(BACKEND=backend, LOCATION=url)
+        for cache in caches.values():
+            cache["OPTIONS"] = cache.get("OPTIONS", {}) | {"IN_MEMORY": self.in_memory}
+        with override_settings(CACHES=caches):
             yield
 
 
@@ -40,12 +45,20 @@ class TestCacheOnCluster(TestCache):
     pass
 
 
+class TestMemoryCacheOnCluster(TestCache):
+    in_memory = True
+
+
 class TestSessionsInTheCache(OnKvorum, session_tests.CacheSessionTests):
     pass
 
 
 class TestSessionsInTheCacheOnCluster(TestSessionsInTheCache):
     pass
+
+
+class TestSessionsBesideTheMemoryCache(TestSessionsInTheCache):
+    in_memory = True
 
 
 class TestSessionStore(OnKvorum, session_tests.SessionTestsMixin, SimpleTestCase):

@@ -51,13 +51,19 @@ def _database():
     _databases.pop(URL).close()
 
 
+@pytest.fixture(params=[False, True], ids=["durable", "in memory"])
+def in_memory(request):
+    return request.param
+
+
 @pytest.fixture
-def app():
+def app(in_memory):
     app = flask.Flask(__name__, template_folder=FLASK_CACHING)
     app.testing = True
     app.config.update(CACHE_TYPE=f"{KvorumCache.__module__}.KvorumCache", CACHE_KVORUM_URL=URL)
+    app.config["CACHE_OPTIONS"] = {"in_memory": in_memory}
     yield app
-    KvorumCache(URL, "flask_cache_").clear()
+    KvorumCache(URL, "flask_cache_", in_memory=in_memory).clear()
 
 
 @pytest.fixture
@@ -86,17 +92,18 @@ def clock(monkeypatch):
 
 class TestCachelib(*cachelib_classes()):
     @pytest.fixture(autouse=True)
-    def _sleep(self, clock, monkeypatch):
+    def _sleep(self, clock, monkeypatch, in_memory):
+        self.in_memory = in_memory
         monkeypatch.setitem(self.test_expiration.__globals__, "sleep", clock.advance)
 
     def cache_factory(self, key_prefix="", **options):
-        return KvorumCache(URL, key_prefix + secrets.token_hex(4), **options)
+        return KvorumCache(URL, key_prefix + secrets.token_hex(4), in_memory=self.in_memory, **options)
 
 
 class TestFlaskCaching(runpy.run_path(str(FLASK_CACHING / "test_backend_cache.py"))["GenericCacheTests"]):
     @pytest.fixture
-    def make_cache(self):
-        return lambda **options: KvorumCache(URL, secrets.token_hex(4), **options)
+    def make_cache(self, in_memory):
+        return lambda **options: KvorumCache(URL, secrets.token_hex(4), in_memory=in_memory, **options)
 
 
 globals().update(flask_caching_tests())

@@ -32,7 +32,10 @@ from tests.support.tools import skip_without
 pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning", "ignore:Float timeouts")
 
 PAGE = (Path(__file__).parents[3] / "docs" / "frameworks.md").read_text(encoding="utf-8")
-KINDS = {"durable": {"django": {}, "flask": {}}}
+KINDS = {
+    "durable": {"django": {}, "flask": {}},
+    "in memory": {"django": {"IN_MEMORY": True}, "flask": {"in_memory": True}},
+}
 """For each kind of kvorum's cache: Django's OPTIONS, and Flask's CACHE_OPTIONS."""
 SEEDS, CALLS = (1, 2, 5), 300
 ERROR = Raised()

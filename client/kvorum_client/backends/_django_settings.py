@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS")
+_OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS", "IN_MEMORY")
 _DEFAULT_TIMEOUT_S: Final[float] = 300
 _DEFAULT_MAX_ENTRIES: Final = 300
 
@@ -72,6 +72,14 @@ def limits_of(params: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[fl
     except ValueError as problem:
         raise ImproperlyConfigured(problem) from None
     return budget("MAX_ENTRIES", max_entries), budget("MAX_BYTES", max_bytes)
+
+
+def is_in_memory(options: Mapping[str, Any]) -> bool:
+    """The option ``IN_MEMORY``."""
+    try:
+        return flag("IN_MEMORY", options.get("IN_MEMORY"))
+    except ValueError as problem:
+        raise ImproperlyConfigured(problem) from None
 
 
 def _max_entries(given: Any) -> int | None:

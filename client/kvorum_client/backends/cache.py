@@ -8,6 +8,8 @@ import pickle
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client.backends._entries import CacheStats, Entries, budget
+from kvorum_client.backends._memory import MemoryEntries
+from kvorum_client.backends._settings import flag
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.values import fitting
 from kvorum_client.toolkit import Seconds, ttl_of
@@ -20,7 +22,11 @@ __all__ = ["Cache", "CacheStats"]
 
 
 class Cache:
-    """Pickled values under text keys. All processes that give the same database and ``name`` share it."""
+    """
+    Pickled values under text keys. All processes that give the same database and ``name`` share it.
+
+    With ``in_memory`` the entries are in the leader's memory: calls are faster, and a new leader begins without them.
+    """
 
     def __init__(
         self,
@@ -29,13 +35,18 @@ class Cache:
         *,
         max_bytes: int | None = None,
         max_entries: int | None = None,
+        in_memory: bool = False,
     ) -> None:
         self._connection, self._name = Connection(db), name
         self._limits = budget("max_entries", max_entries), budget("max_bytes", max_bytes)
+        self._is_in_memory = flag("in_memory", in_memory)
 
     @property
-    def _entries(self) -> Entries:
-        return Entries(self._connection.values("kvorum.cache", self._name), "", self._limits, None)
+    def _entries(self) -> Entries | MemoryEntries:
+        values = self._connection.values("kvorum.cache", self._name)
+        if self._is_in_memory:
+            return MemoryEntries(values.db, None, self._limits, pickle)
+        return Entries(values, "", self._limits, None)
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return the value of a key, or ``default``."""

@@ -7,7 +7,7 @@ import logging
 import os
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
-from kvorum_client._toolkit import Resolved, isolation
+from kvorum_client._toolkit import Resolved, cache_calls, isolation
 from kvorum_client.backends._places import holds_database, settled, text_of
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
@@ -86,6 +86,7 @@ def in_memory() -> Iterator[None]:
     if isolation.is_on:  # databases and mirrors that modules hold stay open
         with connect(isolation.whole) as whole:
             whole.clear()
+            Bridge(whole).run(cache_calls(whole.db.client).write({"cache": b"", "type": "CLEAR", "keys": []}))
             Bridge(whole).call(isolation.refresh_mirrors())
     with contextlib.nullcontext() if isolation.is_on else _exchanged():
         yield

@@ -25,8 +25,10 @@ from kvorum_client.backends._django_requests import run_in_request
 from kvorum_client.backends._django_sessions import SessionStore
 from kvorum_client.backends._entries import CacheStats, Entries
 from kvorum_client.backends._lock import CacheLock, LockError
+from kvorum_client.backends._memory import MemoryEntries
 from kvorum_client.backends._places import forget_settings, note_setting
 from kvorum_client.backends._settings import seconds, whole_number
+from kvorum_client.backends._tiers import SessionName, Tiers
 from kvorum_client.backends.breaker import OUTAGE, guarded
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
@@ -57,6 +59,8 @@ def _unpickled(value: bytes) -> Any:
     return pickle.loads(value)  # noqa: S301 - as all of Django's caches do; docs/python/django.md says whom that trusts
 
 
+_CODEC: Final = SimpleNamespace(loads=_unpickled, dumps=_pickled)
+
 _open_before: Final[list[set[str | None]]] = []
 """For each ``override_settings(CACHES=...)`` that is in force, the URLs that were open when it began."""
 
@@ -86,6 +90,8 @@ class KvorumCache(BaseCache):
         self._url = _django_settings.url_of(location)
         options = _django_settings.options_of(params)
         self._limits = _django_settings.limits_of(params, options)
+        self._is_in_memory = _django_settings.is_in_memory(options)
+        self._tiers: Tiers | None = None
         self._ignores_outages = _django_settings.ignores_outages(options)
         self._reverse_key = _django_settings.reverse_key_of(params)
         self.default_timeout = _django_settings.timeout_of(params)
@@ -99,7 +105,22 @@ class KvorumCache(BaseCache):
         return Connection(self._url, pinned=False)
 
     @property
-    def _entries(self) -> Entries:
+    def _entries(self) -> Entries | Tiers:
+        if not self._is_in_memory:
+            return self._durable_entries()
+        db, scope = self._connection.values("django-cache").db, str(self.key_prefix)
+        if self._tiers is None or not self._tiers.memory.is_of(db, scope):  # tests exchange the database
+            self._tiers = Tiers(MemoryEntries(db, scope, self._limits, _CODEC), self._durable_entries)
+        return self._tiers
+
+    def _entries_with(self, prefix: str | None) -> Entries | Tiers:
+        """In memory, each KEY_PREFIX is a cache of its own."""
+        if prefix is None or not self._is_in_memory:
+            return self._entries
+        db = self._connection.values("django-cache").db
+        return Tiers(MemoryEntries(db, str(prefix), self._limits, _CODEC), self._durable_entries)
+
+    def _durable_entries(self) -> Entries:
         # With a KEY_FUNCTION, a stored key tells neither whose it is nor whether it is a session.
         strays = None if self.key_func is not default_key_func else (self.make_key(""), _SESSION)
         return Entries(self._connection.values("django-cache"), str(self.key_prefix), self._limits, strays)
@@ -114,7 +135,8 @@ class KvorumCache(BaseCache):
             return in_outage
 
     def _key(self, key: Any, version: int | None) -> Name:
-        return (fitting(self.make_and_validate_key(key, version=version)),)
+        name = (fitting(self.make_and_validate_key(key, version=version)),)
+        return SessionName(name) if self._is_in_memory and _SESSION.match(str(key)) else name
 
     def _until(self, timeout: Any) -> float:
         if timeout is not None and timeout is not DEFAULT_TIMEOUT:
@@ -181,8 +203,7 @@ class KvorumCache(BaseCache):
         """
         if isinstance(delta, str):
             delta = whole_number("delta", delta)
-        codec = SimpleNamespace(loads=_unpickled, dumps=_pickled)
-        if (total := self._run(self._entries.increment(self._key(key, version), delta, codec), None)) is None:
+        if (total := self._run(self._entries.increment(self._key(key, version), delta, _CODEC), None)) is None:
             msg = f"Key '{key}' not found"
             raise ValueError(msg)
         return total
@@ -214,9 +235,14 @@ class KvorumCache(BaseCache):
         return None if until == math.inf else round(until - wall())
 
     def _matching(self, pattern: str, version: int | None, prefix: str | None = None) -> list[str]:
+        entries = self._entries_with(prefix)
         prefix = _patterns.escaped(str(self.key_prefix if prefix is None else prefix))
         wanted = _patterns.Pattern(self.key_func(pattern, prefix, self.version if version is None else version))
-        return [name for name in self._run(self._entries.names(wanted.start), []) if wanted.matches(name)]
+        names = self._run(entries.names(wanted.start), [])
+        if self._is_in_memory:  # its sessions are in the store
+            stored = self._run(self._durable_entries().names(wanted.start), [])
+            names = sorted({*names, *filter(_SESSION.search, stored)})
+        return [name for name in names if wanted.matches(name)]
 
     def keys(self, search: str, version: int | None = None) -> list[str]:
         """Return the keys that match a pattern such as ``user:*``."""
@@ -236,7 +262,10 @@ class KvorumCache(BaseCache):
     ) -> int:
         """Delete the keys that match a pattern, and return how many there were."""
         keys = self._matching(pattern, version, prefix)
-        return self._run(self._entries.remove_many([(key,) for key in keys]), 0)
+        names: list[Name] = [(key,) for key in keys]
+        if self._is_in_memory:
+            names += [SessionName((key,)) for key in keys if _SESSION.search(key)]
+        return self._run(self._entries_with(prefix).remove_many(names), 0)
 
     def lock(
         self,

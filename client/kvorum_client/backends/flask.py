@@ -6,11 +6,14 @@ import contextlib
 import dataclasses
 import math
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client.backends import _flask_settings
 from kvorum_client.backends._entries import CacheStats, Entries
-from kvorum_client.backends._settings import seconds, whole_number
+from kvorum_client.backends._memory import MemoryEntries
+from kvorum_client.backends._settings import flag, seconds, whole_number
+from kvorum_client.backends._tiers import SessionName, Tiers
 from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
@@ -44,7 +47,8 @@ with contextlib.suppress(RuntimeError):  # before Flask 2.3, signals need an opt
 
 def _name(key: object) -> Name:
     """A number or a UUID is the same key as its text."""
-    return (fitting(key if isinstance(key, str) else f"{key}"),)
+    name = (fitting(key if isinstance(key, str) else f"{key}"),)
+    return SessionName(name) if _is_session(key) else name
 
 
 def _is_session(key: object) -> bool:
@@ -57,7 +61,11 @@ def _in_seconds(setting: str, timeout: Any) -> Any:
 
 
 class KvorumCache(BaseCache):
-    """``threshold`` is the most entries, and 0 no limit. Keys that begin with ``session:`` are never evicted."""
+    """
+    ``threshold`` is the most entries, and 0 no limit. ``in_memory`` chooses the memory cache.
+
+    Keys that begin with ``session:`` are always durable, and never evicted.
+    """
 
     serializer: Any = BaseSerializer()
 
@@ -67,6 +75,8 @@ class KvorumCache(BaseCache):
         key_prefix: str | Callable[[], str] = "",
         threshold: int = 0,
         max_bytes: int | None = None,
+        *,
+        in_memory: bool = False,
         **options: Any,
     ) -> None:
         _flask_settings.check(url, options)
@@ -74,6 +84,7 @@ class KvorumCache(BaseCache):
             options["default_timeout"] = _in_seconds("default_timeout", options["default_timeout"])
         super().__init__(**options)
         self.key_prefix, self._connection = key_prefix, Connection(url)
+        self._is_in_memory = flag("in_memory", in_memory)
         self._limits = _flask_settings.limits_of(threshold, max_bytes)
 
     @classmethod
@@ -84,9 +95,13 @@ class KvorumCache(BaseCache):
         return cls(*args, **{name: config[key] for name, key in settings.items() if config.get(key)} | kwargs)
 
     @property
-    def _entries(self) -> Entries:
+    def _entries(self) -> Entries | Tiers:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        return Entries(self._connection.values("flask-cache", prefix), "", self._limits, None)
+        values = self._connection.values("flask-cache", prefix)
+        durable = partial(Entries, values, "", self._limits, None)
+        if self._is_in_memory:
+            return Tiers(MemoryEntries(values.db, None, self._limits, self.serializer), durable)
+        return durable()
 
     def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """A request waits for an outage only once."""

@@ -40,6 +40,8 @@ class Cache:
         self.max_bytes = max_bytes
         self.max_entries = math.inf
         self.used_at = 0.0
+        self.test_date = 0
+        """The `Request.now_ms` of its latest request, by which it is swept."""
         self.hits = self.misses = self.evictions = 0
 
     @property
@@ -50,7 +52,7 @@ class Cache:
     def evict(self, now: float) -> bool:
         """Delete the least recently used entry; returns False if that had expired anyway."""
         key = self.table.least_recently_used()
-        if self.table.find(key, now) is None:
+        if self.table.find(key, self.test_date or now) is None:
             return False
         self.table.remove(key)
         self.evictions += 1

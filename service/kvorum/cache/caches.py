@@ -46,12 +46,12 @@ class Caches:
         self.by_name: dict[bytes, Cache] = {}
         self._discarded: list[Table] = []
         """Tables that were cleared. Freeing them takes steps, and until then their bytes count."""
-        self._sweep: Iterator[tuple[Table, bytes]] = iter(())
+        self._sweep: Iterator[tuple[Cache, bytes]] = iter(())
         self._nothing = Cache(max_bytes=0)
         """Stands in for a cache that does not exist: it finds nothing, and drops every value."""
 
     @property
-    def bytes(self) -> int:
+    def size(self) -> int:
         """What all entries count."""
         live = sum(cache.table.bytes for cache in self.by_name.values())
         return live + sum(table.bytes for table in self._discarded)
@@ -59,7 +59,8 @@ class Caches:
     def read(self, request: Request, now: float) -> Reply:
         """Do a request that only reads."""
         cache = self.by_name.get(request.cache, self._nothing)
-        cache.used_at = now
+        cache.used_at, cache.test_date = now, request.now_ms
+        now = request.now_ms or now
         if request.kind == Kind.GET:
             return cache.get(request.keys, now)
         if request.kind == Kind.PEEK:
@@ -73,8 +74,8 @@ class Caches:
             self._clear(request.cache)
             return Reply()
         cache = self._open(request, now) if request.kind in _STORING else self.by_name.get(request.cache, self._nothing)
-        cache.used_at = now
-        return cache.write(request, now)
+        cache.used_at, cache.test_date = now, request.now_ms
+        return cache.write(request, request.now_ms or now)
 
     def _open(self, request: Request, now: float) -> Cache:
         cache = self.by_name.get(request.cache)
@@ -118,7 +119,7 @@ class Caches:
         cache = self.by_name.get(name, self._nothing)
         if cache.exceeds_budget:
             return False, self._evict_for_budget(cache, now)
-        excess = self.bytes - self.max_bytes
+        excess = self.size - self.max_bytes
         if excess <= 0:
             return True, 0
         if self._discarded:
@@ -161,13 +162,13 @@ class Caches:
     def sweep(self, now: float) -> None:
         """Look at the next few entries, and delete those that have expired."""
         looked_at = 0
-        for table, key in islice(self._sweep, SWEPT_KEYS):
-            table.find(key, now)
+        for cache, key in islice(self._sweep, SWEPT_KEYS):
+            cache.table.find(key, cache.test_date or now)
             looked_at += 1
         if looked_at < SWEPT_KEYS:
             self._sweep = self._all_keys()
 
-    def _all_keys(self) -> Iterator[tuple[Table, bytes]]:
-        for table in [cache.table for cache in self.by_name.values() if cache.table.entries]:
-            for key in table.walk():
-                yield table, key
+    def _all_keys(self) -> Iterator[tuple[Cache, bytes]]:
+        for cache in [cache for cache in self.by_name.values() if cache.table.entries]:
+            for key in cache.table.walk():
+                yield cache, key

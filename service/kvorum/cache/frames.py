@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 VERSION: Final = 1
 
-_REQUEST: Final = struct.Struct(">BQB?qqqqq")
+_REQUEST: Final = struct.Struct(">BQB?qqqqqq")
 _REPLY: Final = struct.Struct(">BQ?IIq")
 _COUNT: Final = struct.Struct(">I")
 _MISSING: Final = -1
@@ -25,10 +25,8 @@ _MISSING: Final = -1
 
 def encode_request(number: int, request: Request) -> list[bytes]:
     """The parts of a CACHE frame."""
-    limits = request.max_bytes, request.max_entries
-    head = _REQUEST.pack(
-        VERSION, number, request.kind, request.is_strict, request.ttl_ms, request.delta, *limits, request.epoch
-    )
+    numbers = request.ttl_ms, request.delta, request.max_bytes, request.max_entries, request.epoch, request.now_ms
+    head = _REQUEST.pack(VERSION, number, request.kind, request.is_strict, *numbers)
     names = _strings([request.cache, request.identity, request.abandoned])
     return [head, names, _strings(request.keys), _strings(request.values)]
 
@@ -37,13 +35,13 @@ def decode_request(payload: bytes) -> tuple[int, Request]:
     """The number of a request, and the request. The follower has checked its fields."""
     try:
         reader = _Reader(payload)
-        number, kind, is_strict, *numbers = reader.head(_REQUEST)
+        number, kind, is_strict, *numbers, now_ms = reader.head(_REQUEST)
         cache, identity, abandoned = cast("list[bytes]", reader.strings())
         keys, values = cast("list[bytes]", reader.strings()), cast("list[bytes]", reader.strings())
     except (struct.error, ValueError) as flaw:
         msg = f"a request for the cache cannot be read: {flaw}"
         raise RemoteError(msg) from None
-    return number, Request._make((kind, cache, keys, is_strict, values, *numbers, identity, abandoned))
+    return number, Request._make((kind, cache, keys, is_strict, values, *numbers, identity, abandoned, now_ms))
 
 
 def encode_reply(number: int, reply: Reply) -> list[bytes]:

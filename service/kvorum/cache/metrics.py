@@ -106,7 +106,7 @@ def cache_metrics(caches: Caches, *, named: bool) -> Iterable[Metric]:
 
     yield gauge("kvorum_cache_limit_bytes", "The setting `cache.max_bytes`: the limit of all caches.", caches.max_bytes)
     text = "Bytes of all caches on this node, including cleared entries that are not freed yet."
-    yield gauge("kvorum_cache_used_bytes", text, caches.bytes)
+    yield gauge("kvorum_cache_used_bytes", text, caches.size)
     yield Metric("kvorum_cache_size_bytes", "gauge", "Bytes of a cache's entries.", by_cache("bytes"))
     text = "A cache's budget: what its program has asked for, and at most the node's limit."
     yield Metric("kvorum_cache_budget_bytes", "gauge", text, by_cache("max_bytes"))
@@ -126,4 +126,4 @@ def cache_overview(caches: Caches, may_read: Callable[[bytes], bool]) -> dict[st
         {"name": label, "head": name[:HEAD_BYTES].hex(), **_figures(caches.by_name[name])}
         for name, label in _labels(filter(may_read, caches.by_name), named=True).items()
     ]
-    return {"bytes": caches.bytes, "max_bytes": caches.max_bytes, "count": len(caches.by_name), "rows": rows}
+    return {"bytes": caches.size, "max_bytes": caches.max_bytes, "count": len(caches.by_name), "rows": rows}

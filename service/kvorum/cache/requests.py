@@ -54,6 +54,8 @@ class Request(NamedTuple):
     identity: bytes = b""
     abandoned: bytes = b""
     """The identities of earlier writes that must not take effect any more."""
+    now_ms: int = 0
+    """The date of a test that has moved its clock; 0 stands for the leader's date."""
 
 
 class Reply(NamedTuple):

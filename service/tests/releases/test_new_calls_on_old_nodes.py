@@ -6,8 +6,11 @@ import asyncio
 
 import pytest
 
+import kvorum
 from kvorum_client import KvorumClient, KvorumError
-from tests.releases.released import FIRST, SECOND, alone
+from kvorum_client.backends.cache import Cache
+from kvorum_client.errors import NotOfferedError
+from tests.releases.released import FIRST, SECOND, SEVENTH, alone
 
 
 @pytest.mark.parametrize("release", [FIRST, SECOND], ids=str)
@@ -31,3 +34,13 @@ async def test_new_calls_say_that_the_node_is_too_old_and_do_nothing(release, ma
             with pytest.raises(KvorumError, match="upgrade all members"):
                 await refused
         assert await client.get_range() == [(b"beside", b"v"), (b"k", b"v")]
+
+
+def test_memory_cache_names_the_upgrade_and_the_durable_one_works(make_cluster) -> None:
+    """Reads and writes alike."""
+    with kvorum.connect(f"{alone(make_cluster(1), SEVENTH)}?timeout=30") as db:
+        cache = Cache(db, in_memory=True)
+        for call in (lambda: cache.get("k"), lambda: cache.set("k", 1), cache.clear) * 2:
+            with pytest.raises(NotOfferedError, match=r"upgrade all nodes to kvorum 0\.8\.0"):
+                call()
+        assert Cache(db).set("k", 1)

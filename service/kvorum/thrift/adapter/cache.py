@@ -67,6 +67,13 @@ class CacheCall(ReadCall):
         if self.connection.edge.routing.knows(self, self.received, self.deadline):
             self.permitted()
 
+    def ask_to_read(self, kind: int, keys: list[bytes], request: Request) -> None:
+        """The same for a read, with the options that all reads have."""
+        level = request.consistency and (LEVELS.get(request.consistency) or checked_level(request.consistency))
+        self.ask(
+            requests.Request(kind, request.cache, keys, level == Consistency.READ_INDEX, now_ms=request.now_ms or 0)
+        )
+
     def read(self) -> None:
         """It is this call's turn."""
         self.connection.edge.cache.ask(self.asked, self, self.deadline)
@@ -86,10 +93,6 @@ class CacheCall(ReadCall):
         return keys
 
 
-def _is_strict(consistency: bytes) -> bool:
-    return bool(consistency) and (LEVELS.get(consistency) or checked_level(consistency)) == Consistency.READ_INDEX
-
-
 class CacheGetCall(CacheCall, method="cacheGet"):
     """cacheGet: the values of some keys; of the first ones only, if they fill a reply."""
 
@@ -97,10 +100,7 @@ class CacheGetCall(CacheCall, method="cacheGet"):
 
     def handle(self, request: Request) -> None:
         """Judge and ask."""
-        kind = Kind.PEEK if request.keys_only else Kind.GET
-        self.ask(
-            requests.Request(kind, request.cache, self.checked_keys(request.keys), _is_strict(request.consistency))
-        )
+        self.ask_to_read(Kind.PEEK if request.keys_only else Kind.GET, self.checked_keys(request.keys), request)
 
     def replied(self, reply: requests.Reply) -> None:
         """Answer."""
@@ -122,7 +122,7 @@ class CacheKeysCall(CacheCall, method="cacheKeys"):
         self.checked_keys([prefix, cursor[1:]])
         if cursor and cursor[0] >= SHARDS:
             refuse(ErrorCode.INVALID_ARGUMENT, "cursor: give that of the last reply, or none")
-        self.ask(requests.Request(Kind.KEYS, request.cache, [prefix, cursor], _is_strict(request.consistency)))
+        self.ask_to_read(Kind.KEYS, [prefix, cursor], request)
 
     def replied(self, reply: requests.Reply) -> None:
         """Answer."""
@@ -160,6 +160,7 @@ class CacheWriteCall(CacheCall, method="cacheWrite"):
             epoch=request.epoch,
             identity=_identity_of(request),
             abandoned=_checked_abandoned(request.abandoned or b""),
+            now_ms=request.now_ms or 0,
         )
         self.ask(asked)
 

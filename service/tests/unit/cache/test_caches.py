@@ -57,7 +57,7 @@ def test_evicts_exactly_the_least_recently_used(seed):
             write(node, Kind.SET, b"c", [key], values=[model[key]], max_bytes=30_000, max_entries=40)
             while len(model) > 40 or sum(map(size_of, model, model.values())) > 30_000:
                 model.popitem(last=False)
-            assert node.bytes == sum(map(size_of, model, model.values()))
+            assert node.size == sum(map(size_of, model, model.values()))
 
 
 def test_entry_ends_with_its_ttl_and_an_increment_keeps_it():
@@ -68,7 +68,7 @@ def test_entry_ends_with_its_ttl_and_an_increment_keeps_it():
     assert node.read(Request(Kind.PEEK, b"c", [b"n", b"other"]), NOW + 60) == Reply([b"", None], [40, 0])
     assert get(node, b"c", b"n", now=NOW + 99) == [b"-2"]
     assert write(node, Kind.INCREMENT, b"c", [b"n"], NOW + 100, delta=1) == Reply()
-    assert node.bytes == 0
+    assert node.size == 0
 
 
 @pytest.mark.parametrize(
@@ -133,11 +133,11 @@ def test_cleared_entries_count_until_they_are_freed_and_go_before_live_ones():
     fill(node, b"a", 400)
     fill(node, b"b", 100)
     node.write(Request(Kind.CLEAR, b"a", []), NOW)
-    assert node.bytes == 500_000
+    assert node.size == 500_000
 
     fill(node, b"c", 400)
     assert sizes(node) == {b"a": 0, b"b": 100_000, b"c": 400_000}
-    assert node.bytes == 500_000
+    assert node.size == 500_000
 
 
 def test_large_value_makes_its_room_in_steps():
@@ -156,10 +156,19 @@ def test_sweep_deletes_expired_entries_a_few_at_a_time(monkeypatch):
     left = []
     for _ in range(4):
         node.sweep(NOW + 10)
-        left.append(node.bytes)
+        left.append(node.size)
 
     assert left == [300_000, 200_000, 100_000, 50_000]
     assert node.by_name[b"ends"].evictions == 0
+
+
+def test_cache_of_a_test_with_a_frozen_clock_is_not_swept_by_the_leaders_date():
+    node = Caches(10**6)
+    write(node, Kind.SET, b"c", [b"k"], values=[b"v"], ttl_ms=10, now_ms=500)
+    for _ in range(2):
+        node.sweep(NOW)
+
+    assert [node.read(Request(Kind.GET, b"c", [b"k"], now_ms=at), NOW).values for at in (509, 510)] == [[b"v"], [None]]
 
 
 def test_walk_gives_back_the_memory_of_deleted_entries():
@@ -235,7 +244,7 @@ def test_write_is_not_done_again_once_its_outcome_is_forgotten(monkeypatch):
 
 # --- frames ---
 
-REQUEST = Request(Kind.REPLACE, b"c", [b""], True, [b"new", b""], 5, -6, 7, 8, 9, bytes(24), b"a" * 48)
+REQUEST = Request(Kind.REPLACE, b"c", [b""], True, [b"new", b""], 5, -6, 7, 8, 9, bytes(24), b"a" * 48, 10)
 REPLY = Reply([b"v", None, b""], (-1, 2), 3, 4, b"cursor", 5)
 
 

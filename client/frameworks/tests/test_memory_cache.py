@@ -1,0 +1,79 @@
+"""What Django and Flask keep in the leader's memory, and what stays in the store."""
+
+import hashlib
+
+import pytest
+from django.contrib.sessions.backends.cache import SessionStore
+from django.core.cache import caches
+from django.core.exceptions import ImproperlyConfigured
+from django.test import override_settings
+
+import kvorum
+from kvorum_client.backends.connection import _databases, in_memory
+from kvorum_client.backends.django import KvorumCache
+from kvorum_client.backends.flask import KvorumCache as FlaskCache
+
+OPTIONS = {"OPTIONS": {"IN_MEMORY": True}}
+
+
+def hashed(key, prefix, version):
+    return hashlib.sha256(f"{prefix}:{version}:{key}".encode()).hexdigest()
+
+
+@pytest.mark.parametrize("key_function", [None, hashed])
+def test_sessions_and_locks_outlast_the_leader_and_other_entries_do_not(tmp_path, key_function):
+    """A directory gets a new leader when it is opened again."""
+    url = f"file:{tmp_path}"
+    backend = {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": url, "KEY_FUNCTION": key_function}
+    with override_settings(CACHES={"default": backend | OPTIONS}):
+        cache, session = caches["default"], SessionStore()
+        session["user"] = "ana"
+        session.save()
+        cache.set_many({"page": "tea", "django.contrib.sessions.cached_db1": "copy"})
+        assert cache.lock("report", timeout=600).acquire()
+        _databases.pop(url).close()
+
+        assert cache.get_many(["page", session.cache_key, "django.contrib.sessions.cached_db1"]) == {
+            session.cache_key: {"user": "ana"}
+        }
+        assert cache.lock("report").locked()
+        assert cache.delete_many(["page", session.cache_key]) == 1
+
+
+def test_flask_keeps_only_its_sessions_in_the_store():
+    with kvorum.connect("memory:") as db:
+        cache = FlaskCache(db, in_memory="true")
+        cache.set_many({"session:ana": 1, "page": 2})
+
+        assert cache.get_many("page", "session:ana") == [2, 1]
+        assert [key[-1] for key in db.keys()] == ["session:ana"]  # noqa: SIM118
+
+
+def test_each_prefix_has_its_budget_and_clear_empties_all():
+    with in_memory():
+        small = KvorumCache("memory:", {"KEY_PREFIX": "small", "OPTIONS": {"IN_MEMORY": True, "MAX_ENTRIES": 2}})
+        other, elsewhere = KvorumCache("memory:", OPTIONS), KvorumCache("memory:?timeout=9", OPTIONS)
+        for cache in (other, elsewhere, small):
+            cache.set_many({"a": 1, "b": 2})
+        small.get("a")
+        small.set("c", 3)
+
+        assert (small.keys("*"), small.stats().evictions, other.keys("*")) == (["a", "c"], 1, ["a", "b"])
+        assert other.delete_pattern("c", prefix="small") == 1
+        other.clear()
+        assert [cache.keys("*") for cache in (small, other, elsewhere)] == [[], [], ["a", "b"]]
+
+
+def test_value_above_the_limit_deletes_the_former_one(caplog):
+    with in_memory():
+        cache = KvorumCache("memory:", OPTIONS)
+        cache.set("page", "old")
+
+        assert cache.set_many({"page": bytes(2**20), "small": 1}) == ["page"]
+        assert (cache.get("page"), cache.get("small"), cache.stats().dropped) == (None, 1, 1)
+        assert "more than 1048576 bytes" in caplog.text
+
+
+def test_option_that_is_no_flag_is_refused():
+    with pytest.raises(ImproperlyConfigured, match="IN_MEMORY must be True or False"):
+        KvorumCache("memory:", {"OPTIONS": {"IN_MEMORY": "leader"}})
