@@ -9,7 +9,7 @@ import pytest
 
 from cluster.commands import run
 from cluster.earlier import unpack
-from cluster.rendering import needs_helm, one_worker, refusal, render
+from cluster.rendering import needs_helm, notes, one_worker, refusal, render
 from kvorum.config.load import Flags, load_settings
 from kvorum.config.settings import Settings
 
@@ -47,6 +47,7 @@ def limit(folder, *values, file=""):
     ],
 )
 def test_node_gets_the_size_that_was_written(file, size, tmp_path):
+    """With or without a unit. The setting under config wins."""
     assert limit(tmp_path, file=file) == size
 
 
@@ -62,6 +63,7 @@ def test_node_gets_the_size_that_was_written(file, size, tmp_path):
     ],
 )
 def test_default_shrinks_to_the_memory_and_is_never_refused(file, size, tmp_path):
+    """However the memory limit is written."""
     assert limit(tmp_path, file=file) == size
 
 
@@ -88,6 +90,7 @@ def test_refusal_names_a_memory_and_a_size_that_fit(tmp_path):
     ("size", "cause"), [("512m", "is no size"), ("-1", "is no size"), ("512", "counts bytes"), ("1e30", "not between")]
 )
 def test_bad_size_is_refused_with_the_cause(size, cause):
+    """Before a pod is replaced."""
     assert re.search(f"cache.maxBytes: .*{cause}", refusal(f"cache.maxBytes={size}"))
 
 
@@ -102,3 +105,19 @@ def test_earlier_release_ignores_the_setting(tmp_path):
     )
 
     assert "[cache] is ignored" in said
+
+
+@pytest.mark.parametrize(
+    ("values", "said"),
+    [
+        ("resources.limits.memory=256Mi,resources.requests.memory=128Mi", None),
+        ("cache.maxBytes=512Mi,resources.requests.memory=1434Mi", None),
+        ("cache.maxBytes=512Mi", "Set resources.requests.memory to 1434Mi"),
+        ("config.cache.max_bytes=1073741824", "Set resources.limits.memory to 2100Mi"),
+    ],
+)
+def test_notes_warn_of_memory_that_leaves_the_cache_out(values, said):
+    """And only then."""
+    warning = notes(values).partition("cache")[2]
+
+    assert said in warning if said else not warning

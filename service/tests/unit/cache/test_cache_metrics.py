@@ -10,11 +10,20 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from kvorum.cache.caches import CACHES_MAX, Caches
 from kvorum.cache.metrics import NAME_CHARACTERS, cache_metrics, text_of
+from kvorum.cache.requests import Kind, Request
+from kvorum.cache.table import ENTRY_BYTES
 from kvorum.observe.metrics import render_only
 from kvorum_client.tuples import pack
-from tests.unit.cache.test_caches import fill, get
 
 SHOP = pack(("shop", "django-cache", ""))
+
+
+def fill(node, name, count, **budget):
+    """With the keys 0, 1 and so on. Each entry counts 1,000 bytes."""
+    keys = [b"%d" % number for number in range(count)]
+    node.write(Request(Kind.SET, name, keys, values=[bytes(999 - ENTRY_BYTES)] * count, **budget), now=0)
+    while not node.make_room(name, now=0)[0]:
+        pass
 
 
 def scrape(node, *, named=True):
@@ -42,13 +51,15 @@ def labels(node, **options):
     ],
 )
 def test_name_is_readable_text(name, text):
+    """Of a tuple, and of any other bytes."""
     assert text_of(name) == text
 
 
 def test_figures_are_those_of_the_present_leadership():
+    """The series of a cache end with the leadership."""
     node = Caches(10**6)
     fill(node, SHOP, 5, max_bytes=3000, max_entries=7)
-    get(node, SHOP, b"000004", b"000000", b"000001", b"000001")
+    node.read(Request(Kind.GET, SHOP, [b"4", b"0", b"1", b"1"]), now=0)
     own = {"size_bytes": 3000, "budget_bytes": 3000, "entries": 3, "budget_entries": 7}
     own |= {"hits_total": 1, "misses_total": 3, "evictions_total": 2}
     of_the_node = {("limit_bytes", None): 10**6, ("used_bytes", None): 3000}
@@ -59,6 +70,7 @@ def test_figures_are_those_of_the_present_leadership():
 
 
 def test_names_that_read_alike_keep_their_series_apart():
+    """Prometheus would refuse a series that comes twice."""
     node = Caches(10**6)
     for name in (SHOP, pack(("shop", "django-cache")), b"shop/django-cache", b"shop/django-cache#2"):
         fill(node, name, 1)
@@ -70,6 +82,7 @@ def test_names_that_read_alike_keep_their_series_apart():
 
 @pytest.mark.slow
 def test_any_names_give_a_bounded_number_of_short_labels():
+    """Also long names that differ only at their ends."""
     chance, node = Random(0), Caches(10**7)
     for _ in range(2 * CACHES_MAX):
         start = chance.choice([b"", b"\x02" + b"x" * 4000, b"\x02\0" * 200, b"\xff" * 90])

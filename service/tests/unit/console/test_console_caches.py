@@ -7,6 +7,7 @@ from tests.unit.console.conftest import console
 
 
 async def test_caches_of_a_file_within_the_subspace(url, page):
+    """A console with a subspace in its URL lists only the caches in there."""
     await use_cache(url, "shopping", "pages")
     await use_cache(url, "shop", "pages", writes=5, max_bytes=10_000, max_entries=3)
 
