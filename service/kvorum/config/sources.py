@@ -94,14 +94,21 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
         elif section in SECTIONS:
             values |= _read_table(path, section, table, warnings, mistyped)
         else:
-            problem, close = f"{path}: unknown section [{section}] is ignored", intended_section(section)
-            meant = [(name, value) for key, value in table.items() if (name := intended(close or section, key))]
-            warnings.extend(_guess(problem, name, value, mistyped) for name, value in meant)
-            if not meant:
-                whole = intended("", section) or (Name(close) if close else None)
-                warnings.append(_guess(problem, whole, table, mistyped))
+            _warn_of_section(path, section, table, warnings, mistyped)
             _search(path, (section,), table, mistyped)
     return values
+
+
+def _warn_of_section(
+    path: Path, section: str, table: dict[str, object], warnings: list[str], mistyped: Mistyped
+) -> None:
+    """Say what the keys of an unknown section probably mean, or else the section itself."""
+    problem, close = f"{path}: unknown section [{section}] is ignored", intended_section(section)
+    meant = [(name, value) for key, value in table.items() if (name := intended(close or section, key))]
+    warnings.extend(_guess(problem, name, value, mistyped) for name, value in meant)
+    if not meant:
+        whole = intended("", section) or (Name(close) if close else None)
+        warnings.append(_guess(problem, whole, table, mistyped))
 
 
 def _only_tunes(section: str, table: object) -> bool:

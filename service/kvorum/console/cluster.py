@@ -107,9 +107,15 @@ class ClusterView:
         """For the page."""
         async with self._asking:
             if time.monotonic() - self._viewed_at >= KEPT_S:
-                self._view = self._describe(await self._survey())
+                fresh = await self._survey()
+                self._view, self.leader = self._describe(fresh), self._leader_among(fresh)
                 self._viewed_at = time.monotonic()
         return self._view
+
+    def _leader_among(self, fresh: set[int]) -> Answer | None:
+        """A node that takes itself for the leader is none if another node knows a later term."""
+        best = self._best
+        return best if best is not None and best.status.node_id in fresh and best.status.role == "leader" else None
 
     async def _overview(self, endpoint: str, visitor: Visitor) -> Answer:
         client = self._clients.get((endpoint, visitor)) or self._source.status_client(endpoint, visitor)
@@ -150,7 +156,6 @@ class ClusterView:
                 answers = [each for each in answers if each.status.cluster_id in {ours, "", None}]
         self._answers |= {answer.status.node_id: answer for answer in answers}
         self._best = max(answers, key=_knowledge, default=self._best)
-        self.leader = _of_the_leader(answers)
         return {answer.status.node_id for answer in answers}
 
     def _describe(self, fresh: set[int]) -> dict[str, Any]:
@@ -242,12 +247,6 @@ class ClusterView:
         """Close the clients."""
         for client in list(self._clients.values()):
             await client.close()
-
-
-def _of_the_leader(answers: list[Answer]) -> Answer | None:
-    """A node that takes itself for the leader is none if another node knows a later term."""
-    best = max(answers, key=_knowledge, default=None)
-    return best if best is not None and best.status.role == "leader" else None
 
 
 def _own_health(answer: Answer) -> dict[str, Any]:
