@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.cache.metrics import cache_overview
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import DEFAULT_FAMILY
-from kvorum.security.accounts import Right
+from kvorum.security.accounts import ANONYMOUS, Right
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
@@ -63,8 +63,11 @@ class Overview:
         self._leads: tuple[int, float] | None = None
         """In which term, and since when."""
         self._totals, self._sampled_at = self._count(), consensus.clock()
-        self._texts: dict[bool, tuple[str, float]] = {}
-        """With and without figures, and when each was written."""
+        self._texts: dict[Rights | None, str] = {}
+        """The answers since `_written_at`. All connections of a user share their rights."""
+        self._common: dict[bool, dict[str, Any]] = {}
+        """What these answers share, with and without figures."""
+        self._written_at = -math.inf
 
     def _count(self) -> list[int]:
         """Commits, requests, failures, and then the buckets of latency."""
@@ -93,18 +96,18 @@ class Overview:
         sample = (*rates, _percentile_ms(bounds, new[3:], 0.5), _percentile_ms(bounds, new[3:], 0.99))
         self._samples.extend([sample] * min(steps, SAMPLES))
 
-    def text(self, with_figures: bool) -> str:  # noqa: FBT001 - a callback
-        """All of it as JSON; without figures, it has no sizes, traffic or placement."""
+    def text(self, rights: Rights | None) -> str:
+        """All of it as JSON, for a caller with these rights. Without a login, it has no sizes, traffic or placement."""
         now = self._consensus.clock()
-        text, written_at = self._texts.get(with_figures, ("", -math.inf))
-        if now - written_at >= KEPT_S:
-            fields = self._fields(with_figures=with_figures)
-            if with_figures:
-                access = self._edge.access
-                fields["caches"] = self._readable_caches(access.rights_of(access.user_of()))
-            text = json.dumps(fields, separators=(",", ":"))
-            self._texts[with_figures] = text, now
-        return text
+        if now - self._written_at >= KEPT_S:
+            self._texts, self._common, self._written_at = {}, {}, now
+        if rights not in self._texts:
+            with_figures = rights is None or rights.user != ANONYMOUS
+            if with_figures not in self._common:
+                self._common[with_figures] = self._fields(with_figures=with_figures)
+            own = {"caches": self._readable_caches(rights)} if with_figures else {}
+            self._texts[rights] = json.dumps(self._common[with_figures] | own, separators=(",", ":"))
+        return self._texts[rights]
 
     def _readable_caches(self, rights: Rights | None) -> dict[str, Any]:
         def may_read(name: bytes) -> bool:

@@ -68,7 +68,7 @@ async def test_names_of_caches_need_the_right_to_read_them(make_cluster):
 
     found = await Page.of(node, token).until("caches", lambda found: "rows" in found)
 
-    assert (listed(found), found["count"]) == (["public/pages"], 3)
+    assert (listed(found), found["count"]) == (["public/pages", "shop/pages"], 3)
     assert listed(await told(token)) == listed(found)
     assert await told("") is None
     assert [await Page.of(node, each).code("caches") for each in ("", "wrong")] == ["login"] * 2

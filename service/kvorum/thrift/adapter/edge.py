@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     import structlog
 
     from kvorum.core.ports import EngineStatistics
+    from kvorum.security.rights import Rights
     from kvorum.security.service_accounts import ServiceAccounts
     from kvorum.thrift.adapter.aside import Aside
     from kvorum.thrift.adapter.ports import AppliedState, Cache, Routing
@@ -87,8 +88,8 @@ class Edge:
         self.admission = self._new_admission(logger)
         self.service_accounts: ServiceAccounts | None = None
         """Checks tokens of Kubernetes; None: they prove nothing."""
-        self.overview: Callable[[bool], str] | None = None
-        """What getStatus adds for a console, given whether the client may see sizes and traffic."""
+        self.overview: Callable[[Rights | None], str] | None = None
+        """What getStatus adds for a console, given the client's rights."""
         self.aside: Aside | None = None
         """There while this node has stepped aside."""
         self.contenders = Contenders()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from kvorum import __version__
 from kvorum.core.errors import ErrorCode
-from kvorum.security.accounts import ANONYMOUS
 from kvorum.thrift import diagnostics
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForClients, ForEverybody
@@ -125,6 +124,5 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         status = {**diagnostics.status(edge.routing.report()), "shares_watches": True}
         self.connection.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
-            rights = self.connection.rights
-            status = {**status, "overview": edge.overview(rights is None or rights.user != ANONYMOUS)}
+            status = {**status, "overview": edge.overview(self.connection.rights)}
         self.answer(**{"server_version": __version__, "cluster_version": edge.state.cluster_version, **status})

@@ -1,12 +1,15 @@
 """What the console shows of a web site's sessions, cache and tasks, and of the times of changes, in Chromium."""
 
+import asyncio
 import pickle
 import re
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 from playwright.sync_api import expect
 
 import kvorum
+from tests.support.caches import use_cache
 
 COOKIE = "q7" * 16
 TASK = "newsletters.subscriptions.tasks.send_confirmation_reminder"
@@ -62,3 +65,22 @@ def test_a_long_task_name_breaks_between_words(ops, root):
 
     assert ops.row(TASK).locator("bdi").evaluate(LINES) == [1] * 6
     ops.inspect("long-name")
+
+
+def test_caches_are_listed_with_their_figures(ops, nodes):
+    """A name is shown as text, and a long one fits."""
+    url = f"{nodes.url}?timeout=60&token_file={nodes.directory}/ops"
+
+    async def use():
+        await use_cache(url, "shop", "django-cache", "", writes=250, max_bytes=2**18)
+        await use_cache(url, "blog", "<b>pages</b>" + "x" * 200, writes=30, max_entries=300)
+
+    with ThreadPoolExecutor(1) as thread:  # Playwright occupies this thread's loop
+        thread.submit(asyncio.run, use()).result()
+    ops.follow("Caches")
+
+    shown = {"Budget": "256 KiB", "Entries": "208", "Hits": "1", "Misses": "2", "Hit rate": "33.3 %", "Evictions": "42"}
+    for column, text in shown.items():
+        expect(ops.cell("shop/django-cache", column)).to_have_text(text)
+    ops.shows("blog/<b>pages<%2Fb>xxx")
+    ops.inspect("caches")
