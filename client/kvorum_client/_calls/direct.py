@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here
+from kvorum_client._calls._writers import for_this_thread
 from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
@@ -60,7 +61,8 @@ class DirectCaller(Caller):
         now = monotonic()
         pool = self._pool_here(name, options, now)
         if pool is None or (line := pool.lines.take()) is None:
-            return host.call(self._call_and_lend(host, name, fields, options))
+            call = partial(self._call_and_lend, host, name, fields, options)
+            return host.call(for_this_thread(call) if self._throttle.refusal else call())
         return self._call_on_line(host, name, fields, options, pool=pool, line=line, now=now)
 
     def _pool_here(self, name: str, options: dict[str, Any], now: float) -> NodePool | None:

@@ -1,8 +1,8 @@
 """
 Slows a client's writes down once a node has refused one for overload (docs/design.md#overload).
 
-The writes then wait here, where they cost the cluster nothing. A write fails only when its time is over: nobody can
-tell a pool of workers that still starts from a program whose writes pile up for ever.
+The writes then wait here, where they cost the cluster nothing. A write fails when its time is over. Only a flood of
+writers that come and go is *shed*: its old writes fail early. A pool of workers that still starts is not shed.
 
 Writes go oldest first, except that a write goes to the front if more writes are open than ever before. So in a program
 with at most N open writes, no write waits for more than N others. A flood suspends that order.
@@ -17,6 +17,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base.times import EXCUSE_S, Backoff
+from kvorum_client._calls._writers import Writers, current_writer
 from kvorum_client.errors import OverloadedError
 
 if TYPE_CHECKING:
@@ -53,12 +54,21 @@ They must grow by `GROWTH` within `GROWTH_SHARE` of the timeout. A write is late
 FLOOD_TIMEOUTS: Final = 4
 """
 A flood lasts for so many timeouts if a write runs out of time just after a growth, since failures hide further growth.
+Shedding lasts at most as long, for the same reason.
 
 Then the old writes get their turn again. A fixed pool of workers does not grow, and so begins no other flood.
 """
 
 PATIENCE_SHARE: Final = 1 / 15
 """In a flood, a write is set aside after this share of its timeout. Sending it later would prolong the overload."""
+
+RISES: Final = 4
+SHED_SHARE: Final = 0.4
+"""
+Shedding begins at a growth, however slow, if a write has waited for `SHED_SHARE` of its timeout.
+
+`RISES` reviews must each have seen a growth before, since a batch grows in one step.
+"""
 
 
 class _Held(NamedTuple):
@@ -84,13 +94,24 @@ class Throttle:
         self._aside: list[_Held] = []
         self._numbers = itertools.count()
         self._refused_at = self._cut_at = self._grown_at = self._flood_until = -math.inf
-        self._rests = self._open_max = self._grown_to = 0
+        self._rests = self._open_max = self._grown_to = self._rises = 0
+        self._writers, self._shed_at = Writers(), -math.inf
         self._rest: asyncio.TimerHandle | None = None
         self._timer: asyncio.TimerHandle | None = None
 
     async def send(self, write: Callable[[], Awaitable[Any]], deadline: Deadline) -> Any:
         """Try a write in its turn until it is not refused."""
-        overtakes = self.refusal is not None and self._overtakes(deadline.loop.time())
+        overtakes = False
+        if self.refusal is not None:
+            self._writers.begins(current_writer(deadline.loop))
+            overtakes = self._overtakes(deadline.loop.time())
+        try:
+            return await self._send(write, deadline, overtakes=overtakes)
+        finally:
+            if self.refusal is not None:
+                self._writers.ends(current_writer(deadline.loop), deadline.loop.time())
+
+    async def _send(self, write: Callable[[], Awaitable[Any]], deadline: Deadline, *, overtakes: bool) -> Any:
         while True:
             if self.refusal is None:
                 self._under_way += 1
@@ -134,10 +155,25 @@ class Throttle:
         self._open_max = is_open
         if is_open > GROWTH * self._grown_to:
             for held in (*self._held, *self._aside):
-                if not held.turn.done() and now - held.deadline.begun > LATE_SHARE * _timeout_s(held.deadline):
-                    self._flood_if_growing(now, held.deadline, self._growth_share)
+                if not held.turn.done():
+                    self._judge_at_growth(now, held.deadline)
             self._grown_to, self._grown_at = is_open, now
         return True
+
+    def _judge_at_growth(self, now: float, waiting: Deadline) -> None:
+        """Begin a flood, or its shedding, if this write has waited too long."""
+        waited_s, timeout_s = now - waiting.begun, _timeout_s(waiting)
+        if waited_s > LATE_SHARE * timeout_s:
+            self._flood_if_growing(now, waiting, self._growth_share)
+        if waited_s > SHED_SHARE * timeout_s:
+            self._shed_if_unbounded(now, waiting)
+
+    def _shed_if_unbounded(self, now: float, late: Deadline) -> None:
+        """One of a thousand programs grows slowly. Its rests show instead how crowded the cluster is."""
+        keeps_growing = self._rises > 0 and self._rises + self._rests >= RISES
+        if keeps_growing and self._writers.come_and_go:
+            self._shed_at = now
+            self._flood_until = max(self._flood_until, now + FLOOD_TIMEOUTS * _timeout_s(late))
 
     @property
     def _growth_share(self) -> float:
@@ -150,7 +186,7 @@ class Throttle:
 
     def _count_anew(self) -> None:
         self._open_max = self._grown_to = self._under_way + self._waiting
-        self._grown_at = -math.inf
+        self._grown_at, self._rises = -math.inf, 0
 
     def _held_for(self, deadline: Deadline, turn: asyncio.Future[bool], *, overtakes: bool) -> _Held:
         place = (0, -deadline.begun) if overtakes else (1, deadline.begun)
@@ -180,8 +216,14 @@ class Throttle:
         finally:
             self._waiting -= 1
             timer.cancel()
-        self._flood_if_growing(deadline.loop.time(), deadline, FLOOD_TIMEOUTS)
+        self._judge_at_failure(deadline.loop.time(), deadline)
         raise OverloadedError(str(refusal), code=refusal.code, endpoint=refusal.endpoint)
+
+    def _judge_at_failure(self, now: float, failed: Deadline) -> None:
+        """A program that gets no write through learns only from its failures that its writers come and go."""
+        self._flood_if_growing(now, failed, FLOOD_TIMEOUTS)
+        if now - self._grown_at < SHED_SHARE * _timeout_s(failed) < now - failed.begun:
+            self._shed_if_unbounded(now, failed)
 
     def _release(self) -> None:
         """Let as many writes go as the limit allows."""
@@ -199,7 +241,11 @@ class Throttle:
         """End the throttle, or put the waiting writes in order."""
         loop = asyncio.get_running_loop()
         now = loop.time()
+        self._writers.review(now)
+        if now - self._grown_at <= REVIEW_S:
+            self._rises += 1
         self._sort(now)
+        self._shed(now)
         if now - self._refused_at >= QUIET_S:
             self._limit *= 2 if self._held else 1
             self._release()
@@ -215,7 +261,7 @@ class Throttle:
         waiting = [held for held in (*self._held, *self._aside) if not held.turn.done()]
         self._held, self._aside = [], []
         if -math.inf < self._flood_until <= now:
-            self._flood_until = -math.inf
+            self._flood_until = self._shed_at = -math.inf
             self._count_anew()
             waiting = [self._held_for(held.deadline, held.turn, overtakes=False) for held in waiting]
         for held in waiting:
@@ -223,6 +269,13 @@ class Throttle:
             (self._aside if is_old and now < self._flood_until else self._held).append(held)
         heapq.heapify(self._held)
         self._release()
+
+    def _shed(self, now: float) -> None:
+        """Once shedding has begun, fail the writes that are set aside. It ends after `QUIET_S` without such a write."""
+        if self._aside and now - self._shed_at < QUIET_S and self._writers.come_and_go:
+            for held in self._aside:
+                _decline(held.turn)
+            self._aside, self._shed_at = [], now
 
     def end(self) -> None:
         """Let all writes go."""
@@ -232,6 +285,7 @@ class Throttle:
         self.refusal = self._timer = self._rest = None
         self._limit = math.inf
         self._rests, self._flood_until = 0, -math.inf
+        self._writers, self._shed_at = Writers(), -math.inf
         self._sort(0.0)
 
 

@@ -2,13 +2,20 @@
 
 import asyncio
 import math
+import statistics
+import threading
+from concurrent.futures import ThreadPoolExecutor
 from random import Random
 
 import pytest
 
+import kvorum
 from kvorum_client import OverloadedError
 from kvorum_client._base.retry import Deadline
+from kvorum_client._base.times import Backoff
+from kvorum_client._calls._writers import Writers
 from kvorum_client._calls.throttle import Throttle
+from kvorum_client.toolkit import Bridge
 from kvorum_sim.world import World
 
 CAPACITY = 200
@@ -134,14 +141,15 @@ def test_pool_that_is_too_large_fails_only_at_its_timeout(shape):
 
 
 @pytest.mark.slow
-def test_pool_that_was_taken_for_a_flood_recovers():
-    """It grows for longer than its timeout, exactly as a flood does."""
+@pytest.mark.parametrize("as_writer", [lambda write: write, asyncio.ensure_future])
+def test_pool_that_was_taken_for_a_flood_recovers(as_writer):
+    """It grows for longer than its timeout, exactly as a flood does. With a task for each write, it is shed."""
     throttle = Throttle(Random(1))
 
     async def work(cluster, number):
         await asyncio.sleep(number / 10)
         while cluster.time() < cluster.start + 130:
-            await cluster.write(throttle)
+            await as_writer(cluster.write(throttle))
 
     cluster = play(lambda cluster: [work(cluster, number) for number in range(200)], capacity=20)
 
@@ -154,6 +162,91 @@ def test_flood_is_shed_for_as_long_as_it_lasts():
     cluster = play(lambda cluster: [cluster.offer([(40, 200)])], capacity=20)
 
     assert sum(seconds < 1 for _, seconds in cluster.done) > 0.8 * 200 * 20
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("count", "load", "flood_s"), [(1, 2, 20), (1, 10, 20), (1, 1.2, 150), (10, 2, 120)])
+def test_flood_gets_its_errors_in_a_second_or_two(count, load, flood_s):
+    """However slowly its backlog grows, and also in those of ten programs that get no write through."""
+    cluster = play(lambda cluster: [cluster.offer([(20 * load / count, flood_s)]) for _ in range(count)], capacity=20)
+
+    assert statistics.median(seconds for _, seconds in cluster.failed) < 2
+    assert len(cluster.done) > 0.95 * 20 * flood_s
+
+
+@pytest.mark.slow
+def test_flood_of_requests_with_several_writes_is_shed():
+    """Most of its writers come back, as those of a pool do."""
+    throttle = Throttle(Random(1))
+
+    async def request(cluster, number):
+        await asyncio.sleep(number / 20)
+        for _ in range(3):
+            await cluster.write(throttle)
+
+    cluster = play(lambda cluster: [request(cluster, number) for number in range(800)], capacity=20)
+
+    assert statistics.median(seconds for _, seconds in cluster.failed) < 2.5
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", START_UPS)
+def test_pool_with_a_task_for_each_write_only_slows_down(shape, monkeypatch):
+    """Its writers come and go, so only its round of a third of the timeout tells it from a flood."""
+    write = Cluster.write
+    monkeypatch.setattr(Cluster, "write", lambda *given: asyncio.ensure_future(write(*given)))
+
+    assert pool(shape, 20, 5, seed=0).failed == []
+
+
+@pytest.mark.slow
+def test_batch_that_joins_a_late_one_is_not_shed():
+    """The open writes grow, but in one step."""
+    throttle = Throttle(Random(1))
+
+    async def batch(cluster, after_s, count):
+        await asyncio.sleep(after_s)
+        await asyncio.gather(*(cluster.write(throttle) for _ in range(count)))
+
+    assert not play(lambda cluster: [batch(cluster, 0, 160), batch(cluster, 6.5, 200)], capacity=20).failed
+
+
+@pytest.mark.slow
+def test_batch_after_a_flood_is_not_shed():
+    """A few requests keep the cluster full, and so the throttle on."""
+    throttle = Throttle(Random(1))
+
+    async def request(cluster, at):
+        await asyncio.sleep(at)
+        await cluster.write(throttle)
+
+    flood, calm, batch = [n / 40 for n in range(400)], [10 + n / 20 for n in range(200)], [20] * 100
+    cluster = play(lambda cluster: [request(cluster, at) for at in flood + calm + batch], capacity=20)
+
+    assert 0 < max(at for at, _ in cluster.failed) < 19
+
+
+def test_blocking_thread_is_one_writer(monkeypatch):
+    """Each of its calls is a new task on the loop."""
+    writers = []
+    monkeypatch.setattr("kvorum_client._calls.throttle.QUIET_S", math.inf)
+    monkeypatch.setattr("kvorum_client._calls.throttle.REST", Backoff(first_s=0.001))
+    monkeypatch.setattr(Writers, "begins", lambda _, writer: writers.append(writer))
+
+    async def refuse():
+        db.db.client._caller._throttle.refused(OverloadedError(CODE, code=CODE), 0)
+
+    def work():
+        db.set("k", 1)
+        db.run(lambda tr: tr.set("k", 2))
+        return threading.current_thread()
+
+    with kvorum.connect("memory:?timeout=60") as db, ThreadPoolExecutor(1) as other:
+        db.set("k", 0)
+        Bridge(db).call(refuse())
+        threads = work(), other.submit(work).result()
+
+    assert writers == [threads[0]] * 2 + [threads[1]] * 2
 
 
 @pytest.mark.slow
