@@ -310,15 +310,16 @@ GB = 10**9
     ("figures", "refused_at", "free", "capacity"),
     [
         ({"bytes": 600, "quota_bytes": 1000, "free_bytes": GB}, math.inf, 400, 1000),
-        ({"bytes": 1200, "quota_bytes": 1000, "free_bytes": GB}, math.inf, 10, 1000),  # the store decides
+        ({"bytes": 1200, "quota_bytes": 1000, "free_bytes": GB}, math.inf, 0, 1000),
         ({"bytes": 500, "quota_bytes": 0, "free_bytes": 500}, math.inf, 200, 500),  # a small volume
         ({"bytes": 90 * GB, "quota_bytes": 0, "free_bytes": 10 * GB}, math.inf, 10 * GB - 2**30, 50 * GB),
-        ({"bytes": 900, "quota_bytes": 0, "free_bytes": 100}, math.inf, 5, 500),  # only the headroom is left
+        ({"bytes": 900, "quota_bytes": 0, "free_bytes": 100}, math.inf, 0, 500),  # only the headroom is left
         ({"bytes": 100, "quota_bytes": GB, "free_bytes": 900}, math.inf, 600, 500),  # a quota beyond the volume
         ({"bytes": 100, "quota_bytes": 0, "free_bytes": 900}, 100, 600, 500),  # the volume has grown since
         ({"bytes": 600, "quota_bytes": 1000}, math.inf, 400, 1000),  # nodes before 0.7.0
         ({"bytes": 600, "quota_bytes": 0}, math.inf, math.inf, math.inf),
         ({"bytes": 600, "quota_bytes": 0}, 800, 200, 800),
+        ({"bytes": 0, "quota_bytes": 0, "free_bytes": 0}, math.inf, math.inf, math.inf),  # nothing is measured yet
         ({}, math.inf, math.inf, math.inf),  # nodes before 0.3.0
     ],
 )
@@ -333,6 +334,7 @@ def test_the_guess_at_free_space(figures, refused_at, free, capacity):
         {"bytes": 7_500_000, "quota_bytes": 10_000_000},
         {"bytes": 94_000_000, "quota_bytes": 100_000_000},
         {"bytes": 99_900_000, "quota_bytes": 100_000_000},
+        {"bytes": 101_000_000, "quota_bytes": 100_000_000},  # a follower's files; the leader takes writes
         {"bytes": 10_000_000, "free_bytes": 10_000_000},
         {"bytes": 90 * GB, "free_bytes": 10 * GB},
     ],

@@ -37,15 +37,6 @@ class Inspector:
         reply = await self._caller.call("getStatus", {"with_overview": True})
         return json.loads(reply.overview or "{}"), reply.low_watermark or 0
 
-    async def usage(self) -> tuple[int, int, int]:
-        """The size of the store's files, its limit (0 if unknown), and the oldest readable version."""
-        reply = await self._caller.call("getStatus", {"with_overview": True})
-        figures = json.loads(reply.overview or "{}")
-        stored, capacity = figures.get("bytes", 0), figures.get("quota_bytes", 0)
-        if "free_bytes" in figures and not capacity:  # the log and the headroom take up to half of a volume
-            capacity = (stored + figures["free_bytes"]) // 2
-        return stored, capacity, reply.low_watermark or 0
-
     async def user_of(self, token: str) -> str:
         """Whom a token belongs to. It is sent to the first endpoint as it is: the connection must be a private one."""
         endpoint, timeout_s = self.client.endpoints[0], self._caller.settings.timeout_s

@@ -111,12 +111,10 @@ class Entries:
         write = Write(len(values), sum(sizes.values()), until, COUNTER if is_spared else priority_of(longest))
         may_hold = all(self._may_hold(key, value) for key, value in values.items())
         is_written = await self._try(commit, write) if may_hold else None
-        if is_written:
+        if is_written is None:
+            await self._drop([*values], is_add=is_add)
+        elif is_written:
             await self._sweeper.pay_for(write)
-        elif is_written is None and is_add:  # a value that is there is not older than this write, so it stays
-            self.stats.dropped += 1
-        elif is_written is None:
-            await self._drop([*values])
         return bool(is_written)
 
     async def _commit(self, values: Mapping[Name, bytes], until: float, *, exists: bool | None, also: _Also) -> bool:
@@ -214,11 +212,12 @@ class Entries:
         """Delete all values of the subspace, also those of other scopes, and their ledgers."""
         await self.values.db.clear()
 
-    async def _drop(self, keys: Sequence[Name]) -> None:
-        """Count writes as dropped, and delete the older values of their keys."""
+    async def _drop(self, keys: Sequence[Name], *, is_add: bool = False) -> None:
+        """Count writes as dropped, and delete the older values of their keys. `add` outdates no value."""
         if not keys:
             return
         if not self.stats.dropped:
             log.warning("the cache drops writes that are too large for it, or for what is left of the store")
         self.stats.dropped += len(keys)
-        await self.remove_many(keys)
+        if not is_add:
+            await self.remove_many(keys)

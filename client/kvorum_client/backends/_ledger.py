@@ -102,8 +102,14 @@ def _last_stamp_of(version: int) -> Versionstamp:
     return Versionstamp(version.to_bytes(STAMP_BYTES), LAST_IN_COMMIT)
 
 
-def _are_few(some: Sequence[Row], rows: Sequence[Row]) -> bool:
-    return len(some) <= max(SPARED_MIN, len(rows) / 2)
+def _total_size(rows: Sequence[Row]) -> int:
+    return sum(row.size for row in rows)
+
+
+def _marked_if_few(rows: Sequence[Row]) -> set[Row]:
+    """The rows of a page that are marked as spared; none if they are many."""
+    marked = {row for row in rows if row.is_spared}
+    return marked if len(marked) <= max(SPARED_MIN, len(rows) / 2) else set()
 
 
 class Ledger:
@@ -246,17 +252,14 @@ class Ledger:
         if budget.is_cut and entries <= budget.entries:  # only bytes are short, and small entries free few of them
             for length in (SMALL_BYTES, TINY_BYTES):
                 small = [row for row in rows if row.size <= size_of(row.name, length)]
-                if sum(row.size for row in small) <= sum(row.size for row in rows) / 2:
+                if _total_size(small) <= _total_size(rows) / 2:
                     return {*small}
-        marked = [row for row in rows if row.is_spared]
-        return {*marked} if _are_few(marked, rows) else set()
+        return _marked_if_few(rows)
 
     async def take_page(self) -> list[str | bytes]:
         """Forget the oldest page but for its spared rows, with deletes alone; returns the names."""
         rows = await self._rows_after(None, PAGE)
-        marked = [row for row in rows if row.is_spared]
-        if _are_few(marked, rows):
-            rows = [row for row in rows if not row.is_spared]
-        for row in rows:
+        taken = {*rows} - _marked_if_few(rows)
+        for row in taken:
             self._forget(row)
-        return [row.name for row in rows]
+        return [row.name for row in taken]

@@ -22,6 +22,8 @@ SHRINKS_FROM: Final = 0.5
 SHRUNK_AT: Final = 0.75
 """While the store fills from `SHRINKS_FROM` to here, a cache shrinks to `SHARE_MIN`."""
 
+FREE_SHARE_MIN: Final = 1 / 100
+"""So much of the capacity always counts as free: only the store knows exactly when it is full."""
 BUFFERED_BYTES_MAX: Final = 32 << 20
 """Of a cache's recent bytes, at most so many are still in the write buffer, and so missing from the store's size."""
 BUFFERED_COPIES: Final = 4
@@ -65,11 +67,16 @@ def priority_of(length: int) -> Priority:
     return SMALL if length <= SMALL_BYTES else LARGE
 
 
+def free_in(space: Space) -> float:
+    """The free space of which a cache takes its share."""
+    return max(space.free, FREE_SHARE_MIN * space.capacity)
+
+
 def has_room(space: Space, recent: float, size: int, priority: Priority) -> bool:
     """Whether a cache with ``recent`` bytes may write ``size`` more."""
     buffered = BUFFERED_COPIES * min(recent, BUFFERED_BYTES_MAX)
     is_roomy = space.stored + buffered + 2 * size <= priority.fullness_max * space.full_at
-    is_within_share = recent + size <= priority.share_of_free * space.free
+    is_within_share = recent + size <= priority.share_of_free * free_in(space)
     return is_roomy or is_within_share
 
 

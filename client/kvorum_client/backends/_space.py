@@ -13,8 +13,6 @@ HEADROOM_SHARE: Final = 0.3
 HEADROOM_BYTES_MAX: Final = 1 << 30
 CAPACITY_SHARE: Final = 0.5
 """Without a quota, so much of the volume counts as the store's capacity. The rest is for the log and the headroom."""
-FREE_SHARE_MIN: Final = 0.01
-"""So much of the capacity always counts as free: only the store knows exactly when it is full."""
 
 
 class Space(NamedTuple):
@@ -45,11 +43,11 @@ def guess_space(figures: Mapping[str, Any], refused_at: float = math.inf) -> Spa
     """
     stored = figures.get("bytes", 0)
     quota = figures.get("quota_bytes") or math.inf
-    if "free_bytes" in figures:
-        volume = stored + figures["free_bytes"]
+    volume = stored + figures["free_bytes"] if "free_bytes" in figures else 0
+    if volume:
         headroom = min(HEADROOM_SHARE * volume, HEADROOM_BYTES_MAX)
         full_at = min(quota, volume - headroom)
         capacity = quota if quota <= volume else CAPACITY_SHARE * volume
     else:
         full_at = capacity = quota if quota < math.inf else refused_at
-    return Space(stored, max(full_at - stored, FREE_SHARE_MIN * capacity), capacity)
+    return Space(stored, max(full_at - stored, 0), capacity)

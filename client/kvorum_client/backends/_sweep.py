@@ -100,7 +100,7 @@ class Sweep:
             ledger = Ledger(book, None)
             ledger.state.walked = walked
             strays = await self._next_strays(tr, ledger)
-            names = {name for name, head in strays.items() if head.size > TINY_BYTES}
+            names: set[str | bytes] = {name for name, head in strays.items() if head.size > TINY_BYTES}
             names.update(await ledger.take_page())
             await self._evict(tr, [*names])
             return len(names), ledger.state.walked

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._toolkit import Inspector
 from kvorum_client.backends._ledger import PAGE
-from kvorum_client.backends._share import budget_in, has_room
+from kvorum_client.backends._share import budget_in, free_in, has_room
 from kvorum_client.backends._space import UNKNOWN, Space, guess_space
 from kvorum_client.backends._sweep import Sweep
 from kvorum_client.database import KvorumError, QuotaExceededError
@@ -147,7 +147,7 @@ class Sweeper:
         await self._pay(count / SWEEP_WRITES)
 
     def _debt_to_store(self, size: int) -> float:
-        return size / (SWEEP_FREE_SHARE * self.gauge.space.free)
+        return size / (SWEEP_FREE_SHARE * free_in(self.gauge.space))
 
     async def _pay(self, debt: float) -> None:
         gauge = self.gauge

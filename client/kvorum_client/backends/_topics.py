@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import math
 import os
 import secrets
 import weakref
@@ -18,6 +19,7 @@ from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, Watch, WatchRange
 from kvorum_client._toolkit import PAUSE_S, PAUSE_S_MAX, Inspector, Outage, outlasted
+from kvorum_client.backends._space import guess_space
 from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
 from kvorum_client.toolkit import WATCH_WAIT_S
 from kvorum_idl._clock import monotonic
@@ -29,6 +31,8 @@ Heard: TypeAlias = list[tuple[Topic, bytes]]
 
 MESSAGE_BYTES_MAX: Final = 3_000_000
 BYTES_PER_MINUTE: Final = 50_000_000
+FREE_SHARE: Final = 0.05
+"""The messages of a minute take at most so much of the store's free space."""
 KEY_BYTES: Final = 100
 BATCH_WRITES, BATCH_BYTES = 250, 1_000_000
 BATCHES_MAX: Final = 64
@@ -182,8 +186,9 @@ class Topics:
         batch, counter = self._outbox[0], self.db.space.pack("spent")
         spent, members = await tr.snapshot.get_many([counter, self.db.space.pack("members")])
         if batch.size and monotonic() >= self._budget_until:  # history keeps messages for some minutes
-            stored, capacity, _ = await Inspector(self.db.client).usage()
-            self._budget = min(self._limit, max(capacity - stored, 0) // 20) if capacity else self._limit
+            figures, _ = await Inspector(self.db.client).figures()
+            free = guess_space(figures).free
+            self._budget = self._limit if free == math.inf else min(self._limit, int(FREE_SHARE * free))
             self._budget_until = monotonic() + 10
         batch.tr, batch.is_open, batch.has_members = tr, False, members is not None
         batch.topics, batch.lengths, batch.spent = [], {}, 0
