@@ -9,11 +9,12 @@ Two rules keep the cache from giving a program an older value than the program k
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.inline import on_loop
+from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._calls.sessions import Sessions
-from kvorum_client.errors import NotOfferedError, UnavailableError
+from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
 from kvorum_idl._cache import ABANDONED_MAX
 
 if TYPE_CHECKING:
@@ -24,6 +25,15 @@ if TYPE_CHECKING:
 EPOCHS_MAX: Final = 5
 """How many leaders one write may meet."""
 
+EPOCH_S_MIN: Final = 1.0
+"""A leader remembers the outcome of a write at least this long."""
+
+EPOCHS_APART: Final = 2**32
+"""Epochs that differ by less are of one leadership."""
+
+_COUNTED_ONCE: Final = frozenset({"ADD", "REPLACE", "INCREMENT", "INCREMENT_OR_ADD"})
+"""The types of writes whose result is wrong if they are done twice."""
+_FORGOTTEN: Final = "this write to the cache took so long that the leader may have done it, and forgotten that"
 _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
 _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
 
@@ -38,6 +48,8 @@ class CacheCalls:
         self._epoch = 0
         self._abandoned: dict[bytes, None] = {}
         """The identities of writes that may still take effect."""
+        self._tasks_writing = 0
+        """How many writes are under way on the event loop."""
         self._confirmed_switches = -1
         """The caller's `Informants.switches` before the latest read that a quorum has confirmed."""
 
@@ -56,6 +68,17 @@ class CacheCalls:
 
     async def write(self, fields: dict[str, object]) -> Any:
         """Make a call of cacheWrite, which takes effect once at most."""
+        if here.host is not None:
+            return await self._write_after_abandoned(fields)
+        if self._tasks_writing:
+            await asyncio.sleep(0)  # a task that was cancelled notes its write only in the next turn of the loop
+        self._tasks_writing += 1
+        try:
+            return await self._write_after_abandoned(fields)
+        finally:
+            self._tasks_writing -= 1
+
+    async def _write_after_abandoned(self, fields: dict[str, object]) -> Any:
         abandoned = [*self._abandoned]
         while len(abandoned) > ABANDONED_MAX:
             nothing: dict[str, object] = {"cache": fields["cache"], "type": "DELETE", "keys": []}
@@ -84,11 +107,18 @@ class CacheCalls:
             self._abandoned.pop(client_id + (request_id - 1).to_bytes(8), None)
 
     async def _in_the_epoch(self, fields: dict[str, object]) -> Any:
+        clock = the_loop().time
+        began, named = clock(), []
         for _ in range(EPOCHS_MAX):
-            reply = await self._call("cacheWrite", fields | {"epoch": self._epoch}, retry_unknown=True, fenced=False)
+            named.append(self._epoch)
+            reply = await self._call("cacheWrite", fields | {"epoch": named[-1]}, retry_unknown=True, fenced=False)
             if reply.new_epoch is None:
                 return reply
             self._epoch = reply.new_epoch
+            # An attempt whose reply was lost may have been done. Another leadership has none of its effect.
+            has_met_this_leadership = any(abs(reply.new_epoch - epoch) < EPOCHS_APART for epoch in named)
+            if has_met_this_leadership and clock() - began >= EPOCH_S_MIN and fields["type"] in _COUNTED_ONCE:
+                raise OutcomeUnknownError(_FORGOTTEN)
         text = f"the cache has had {EPOCHS_MAX} leaders during one write"
         raise UnavailableError(text)
 

@@ -28,6 +28,12 @@ if TYPE_CHECKING:
 STALE_S: Final = 0.25
 """A plain read relies on a confirmation that began less than this long ago. The guarantees name this time."""
 
+EPOCH_S_MIN: Final = 1.0
+"""An epoch lasts at least this long. So a client knows that the outcome of a quicker write cannot be forgotten."""
+
+EPOCHS_APART: Final = 2**32
+"""Epochs of different leaderships differ by at least this much, and those of one leadership by less."""
+
 _LEADER_CHANGED: Final = Refusal(ErrorCode.UNAVAILABLE, "the leader has changed, and its cache is empty; retry")
 _NO_TIME: Final = Refusal(ErrorCode.OVERLOADED, "the cache had no time for this request; back off and retry")
 _UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this write to the cache in time; retry")
@@ -47,14 +53,19 @@ class Leader:
         """Epochs count on from a random number, so those of two processes differ."""
         self._term = 0
         """The leadership that the entries belong to; 0 if there is none."""
-        self._outcomes = Outcomes(self._new_epoch)
+        self._epoch_began = 0.0
+        self._outcomes = Outcomes(self._new_epoch, self._epoch_may_end)
         self._confirmed_at = -math.inf
         """When the latest round began that has confirmed this leadership."""
         self._is_freeing = False
 
     def _new_epoch(self) -> int:
         self._epoch += 1
+        self._epoch_began = self._clock()
         return self._epoch
+
+    def _epoch_may_end(self) -> bool:
+        return self._clock() - self._epoch_began >= EPOCH_S_MIN
 
     # --- leadership ---
 
@@ -73,7 +84,8 @@ class Leader:
 
     def _forget(self) -> None:
         self.caches.forget()
-        self._outcomes = Outcomes(self._new_epoch)
+        self._epoch += EPOCHS_APART
+        self._outcomes = Outcomes(self._new_epoch, self._epoch_may_end)
         self._term, self._confirmed_at = 0, -math.inf
 
     def tick(self) -> None:

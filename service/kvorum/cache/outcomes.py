@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kvorum.cache.requests import Request
 
 CLIENTS_MAX: Final = 10_000
-"""An epoch ends when so many client ids have written in it. Two full epochs take about 7 MB."""
+"""An epoch may end when so many client ids have written in it. Two full epochs take about 7 MB."""
 
 _GIVEN_UP: Final = Refusal(ErrorCode.INVALID_ARGUMENT, "the client has given this write up; use a higher request_id")
 
@@ -28,8 +28,9 @@ _GIVEN_UP: Final = Refusal(ErrorCode.INVALID_ARGUMENT, "the client has given thi
 class Outcomes:
     """Those of one leadership."""
 
-    def __init__(self, new_epoch: Callable[[], int]) -> None:
-        """``new_epoch`` gives a number above 0 that no node has given before."""
+    def __init__(self, new_epoch: Callable[[], int], may_end: Callable[[], bool] = lambda: True) -> None:
+        """``new_epoch`` gives a number above 0 that no node has given before. An epoch lasts until ``may_end``."""
+        self._may_end = may_end
         self._new_epoch = new_epoch
         self._epoch = self._former_epoch = new_epoch()
         self._recent: dict[bytes, tuple[bytes, Reply | Refusal]] = {}
@@ -63,7 +64,7 @@ class Outcomes:
         latest = self._latest(identity)
         if latest is not None and latest[0] >= identity:
             return
-        if len(self._recent) >= CLIENTS_MAX:
+        if len(self._recent) >= CLIENTS_MAX and self._may_end():
             self._former, self._recent = self._recent, {}
             self._former_epoch, self._epoch = self._epoch, self._new_epoch()
         self._recent[identity[:CLIENT_ID_BYTES]] = identity, outcome
