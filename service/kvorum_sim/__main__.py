@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim import births, nemesis, sick_nodes
+from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
@@ -49,7 +50,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument(
         "--kind",
         action="append",
-        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS, *sick_nodes.KINDS)),
+        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS, *sick_nodes.KINDS, *cache_story.KINDS)),
         help="instead of the seed's own mix",
     )
     parser.add_argument("--edge", action=argparse.BooleanOptionalAction, help="whether clients use kvorum_client")

@@ -17,12 +17,14 @@ import subprocess
 import sys
 import time
 from collections import Counter
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
+from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cores.world import MACHINES
-from kvorum_sim.probes import FREQUENT, PROBES, missing
+from kvorum_sim.probes import FREQUENT, OF_CACHE, PROBES, missing
 from kvorum_sim.scenario import Verdict, examine, totals
 
 if TYPE_CHECKING:
@@ -54,9 +56,11 @@ class Campaign:
     Args:
         wanted: How many histories must count.
         algorithm: The consensus algorithm of all nodes.
+        cache: Whether all histories are of the memory cache.
     """
 
-    def __init__(self, wanted: int, algorithm: str = DEFAULT) -> None:
+    def __init__(self, wanted: int, algorithm: str = DEFAULT, *, cache: bool = False) -> None:
+        self.cache = cache
         self.wanted = wanted
         self.algorithm = algorithm
         self.verdicts: list[Verdict] = []
@@ -115,7 +119,8 @@ class Campaign:
         if histories["inconclusive"] > self.spare:
             found.append(f"{histories['inconclusive']} histories were inconclusive")
         if self.counted >= SEEDS:
-            wanted = PROBES if self.counted >= PROBES_FROM else FREQUENT
+            of_all_histories = PROBES if self.counted >= PROBES_FROM else FREQUENT
+            wanted = OF_CACHE if self.cache else of_all_histories
             found += [f"never reached: {probe}" for probe in missing(totals(self.verdicts)["probes"], wanted)]
         return found
 
@@ -149,7 +154,7 @@ class Campaign:
         for problem in self.problems():
             _say(f"PROBLEM: {problem}")
         histories, outcomes = sums["histories"], sums["outcomes"]
-        unreached = len(missing(sums["probes"]))
+        unreached = len(missing(sums["probes"], OF_CACHE if self.cache else PROBES))
         _say(
             f"sim of {self.algorithm}: {histories['counted']} histories counted "
             f"({sums['edge_histories']} through kvorum_client), "
@@ -189,29 +194,34 @@ def _seeds(first: int, campaign: Campaign, end: float) -> Iterator[int]:
         seed += 1
 
 
-def run(seeds: int, minutes: float, first: int, jobs: int, algorithm: str = DEFAULT) -> Campaign:
+def _take_ready(under_way: list[Any], campaign: Campaign) -> list[Any]:
+    """Take the verdicts that are ready, or wait a moment if none is; returns the others."""
+    ready = [result for result in under_way if result.ready()]
+    for result in ready:
+        campaign.take(result.get())
+    if not ready:
+        under_way[0].wait(0.2)
+    return [result for result in under_way if result not in ready]
+
+
+def run(
+    seeds: int, minutes: float, first: int, jobs: int, algorithm: str = DEFAULT, *, cache: bool = False
+) -> Campaign:
     """Play seeds until ``seeds`` histories count or ``minutes`` are over."""
-    campaign = Campaign(seeds, algorithm)
+    campaign = Campaign(seeds, algorithm, cache=cache)
+    kinds = (cache_story.ANY,) if cache else None
     end = campaign.started + minutes * 60
     said = campaign.started
     context = multiprocessing.get_context("spawn")
     with context.Pool(jobs, maxtasksperchild=200) as pool:
-        under_way: list[Any] = []
         fresh = _seeds(first, campaign, end)
-        exhausted = False
-        while under_way or not exhausted:
-            while not exhausted and len(under_way) < 3 * jobs:
-                seed = next(fresh, None)
-                if seed is None:
-                    exhausted = True
-                else:
-                    under_way.append(pool.apply_async(examine, (seed,), {"algorithm": algorithm}))
-            ready = [result for result in under_way if result.ready()]
-            under_way = [result for result in under_way if result not in ready]
-            for result in ready:
-                campaign.take(result.get())
-            if not ready and under_way:
-                under_way[0].wait(0.2)
+        under_way: list[Any] = []
+        while True:
+            more = islice(fresh, 3 * jobs - len(under_way))
+            under_way += [pool.apply_async(examine, (seed, kinds), {"algorithm": algorithm}) for seed in more]
+            if not under_way:
+                break
+            under_way = _take_ready(under_way, campaign)
             if time.monotonic() - said > PROGRESS_S:
                 said = time.monotonic()
                 _say(f"{campaign.counted} of {seeds} histories, {campaign.minutes:.1f} minutes")
@@ -226,9 +236,10 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--algorithm", choices=sorted(MACHINES), default=DEFAULT, help="of all nodes")
+    parser.add_argument("--cache", action="store_true", help="play only histories of the memory cache")
     parser.add_argument("--json", type=Path, help="write the report here")
     taken = parser.parse_args(arguments)
-    campaign = run(taken.seeds, taken.minutes, taken.first, taken.jobs, taken.algorithm)
+    campaign = run(taken.seeds, taken.minutes, taken.first, taken.jobs, taken.algorithm, cache=taken.cache)
     if taken.json is not None:
         taken.json.write_text(json.dumps(campaign.report(taken.first), indent=1) + "\n")
     campaign.print_summary()

@@ -67,7 +67,22 @@ class _OfPrograms:
     CLOCK_BEHIND: Final = "outage while a wall clock is behind"
 
 
-class Probe(_Frequent, _OfPrograms):
+class _OfCache:
+    """Reached by `kvorum_sim.cache`."""
+
+    CACHE_FORWARDED: Final = "cache: call forwarded by a follower"
+    CACHE_DEPOSED_READ: Final = "cache: deposed leader asked to read"
+    CACHE_DEPOSED_WRITE: Final = "cache: deposed leader asked to write"
+    CACHE_STALE: Final = "cache: plain read gave an older value within its limit"
+    CACHE_LED_AGAIN: Final = "cache: process served in a second leadership"
+    CACHE_REPEATED: Final = "cache: repeated write answered from its outcome"
+    CACHE_EXCLUDED: Final = "cache: write arrived after a later one of its client"
+    CACHE_OTHER_EPOCH: Final = "cache: write named the epoch of another leadership"
+    CACHE_EPOCH_ENDED: Final = "cache: write named an epoch that its leader has forgotten"
+    CACHE_TOLD: Final = "cache: program learnt of another's write through the store"
+
+
+class Probe(_Frequent, _OfPrograms, _OfCache):
     """Names of all the states."""
 
     CONFIGURATION_ROLLED_BACK: Final = "uncommitted configuration rolled back"
@@ -95,6 +110,7 @@ def _names(group: type) -> tuple[str, ...]:
 PROBES: Final = _names(Probe)
 FREQUENT: Final = _names(_Frequent)
 OF_PROGRAMS: Final = _names(_OfPrograms)
+OF_CACHE: Final = _names(_OfCache)
 
 
 def missing(reached: Mapping[str, int], wanted: tuple[str, ...] = PROBES) -> list[str]:

@@ -19,6 +19,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim import births, nemesis, sick_nodes
 from kvorum_sim.applications import Applications
+from kvorum_sim.cache import story as cache_story
+from kvorum_sim.cache.programs import PAUSE_S
 from kvorum_sim.calls import Violation
 from kvorum_sim.leases import HOLDERS, Holders
 from kvorum_sim.linearizability import Outcome, check
@@ -50,6 +52,8 @@ PROGRAMS_EVERY: Final = 6
 """One seed in this many runs programs with locks, leases and watches."""
 SICK_EVERY: Final = 12
 """One seed in this many has sick nodes, and checks how long they hold clients up."""
+CACHE_EVERY: Final = 24
+"""One seed in this many runs programs that use the memory cache."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +74,8 @@ class Scenario:
     """One of `births.KINDS` if there are faults while the cluster forms."""
     programs: bool = False
     """Whether the clients are those of `kvorum_sim.programs`."""
+    cache: bool = False
+    """Whether they are those of `kvorum_sim.cache`."""
 
     @classmethod
     def drawn(
@@ -81,7 +87,16 @@ class Scenario:
         algorithm: str = DEFAULT,
         short: bool = False,
     ) -> Scenario:
-        """Draw one to three kinds of fault, three or five nodes, and a speed; ``short``: a third of the faults."""
+        """Draw the kinds of fault, three or five nodes, and a speed; ``short``: fewer faults."""
+        if edge is not False and _has_cache(seed, kinds):
+            return cls._of_cache(seed, kinds, algorithm, short=short)
+        return cls._of_store(seed, kinds, algorithm, edge=edge, short=short)
+
+    @classmethod
+    def _of_store(
+        cls, seed: int, kinds: tuple[str, ...] | None, algorithm: str, *, edge: bool | None, short: bool
+    ) -> Scenario:
+        """One to three kinds of fault; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
         drawn = _with_slow_nodes(seed, _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3)))))
         programs = edge is not False and _has_programs(seed, kinds)
@@ -110,9 +125,26 @@ class Scenario:
             programs,
         )
 
+    @classmethod
+    def _of_cache(cls, seed: int, kinds: tuple[str, ...] | None, algorithm: str, *, short: bool) -> Scenario:
+        chosen = tuple(kind for kind in kinds or () if kind != cache_story.ANY)
+        return cls(
+            seed,
+            nodes=random.Random(f"scenario {seed}").choice((3, 3, 3, 5)),
+            kinds=chosen or cache_story.drawn_kinds(seed),
+            faults=1 if short else cache_story.ROUNDS,
+            gap_s=cache_story.GAP_S,
+            pause_s=PAUSE_S,
+            bounds=Bounds(algorithm=algorithm),
+            edge=True,
+            cache=True,
+        )
+
     @property
     def composition(self) -> str:
         """The kinds of fault, for reports."""
+        if self.cache:
+            return "cache: " + " + ".join(self.kinds)
         clients = "programs: " if self.programs else "edge: " if self.edge else ""
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
@@ -140,7 +172,7 @@ def _earlier(seed: int) -> frozenset[int]:
 
 def _has_edge(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """The default for ``edge``: by the seed's number, or for chosen kinds only if they need it."""
-    if _has_programs(seed, kinds) or _has_sick_nodes(seed, kinds):
+    if _has_programs(seed, kinds) or _has_sick_nodes(seed, kinds) or _has_cache(seed, kinds):
         return True
     return not seed % EDGE_EVERY if kinds is None else any(kind in nemesis.CLIENT_KINDS for kind in kinds)
 
@@ -148,6 +180,11 @@ def _has_edge(seed: int, kinds: tuple[str, ...] | None) -> bool:
 def _has_programs(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """By the seed's number, or for chosen kinds if one of them is a fault of programs."""
     return seed % PROGRAMS_EVERY == 2 if kinds is None else any(kind in story.KINDS for kind in kinds)
+
+
+def _has_cache(seed: int, kinds: tuple[str, ...] | None) -> bool:
+    """By the seed's number, or for chosen kinds if one of them is a fault of the memory cache."""
+    return seed % CACHE_EVERY == 4 if kinds is None else any(kind in cache_story.KINDS for kind in kinds)
 
 
 def _faults_of_programs(seed: int) -> tuple[str, ...]:
@@ -264,6 +301,8 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
+        if scenario.cache:
+            return world, world.run(cache_story.Story(world, scenario.kinds, scenario.faults).play())
         if scenario.programs:
             return world, world.run(story.Story(world, scenario.kinds, scenario.faults).play())
         if _has_sick_nodes(seed, scenario.kinds):

@@ -240,6 +240,11 @@ class SimulatedSockets:
         self.break_both(self.chance.choice(clients))
         return True
 
+    def reset(self, place: str) -> None:
+        """Break all connections of a client."""
+        for end in self._at(place):
+            self.break_both(end)
+
     def break_both(self, end: End) -> None:
         """Break a connection; both ends notice."""
         end.lost(_reset_error())

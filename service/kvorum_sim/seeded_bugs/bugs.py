@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_sim.seeded_bugs import (
     births,
+    cache,
     clears,
     durability,
     fences,
@@ -51,6 +52,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *queues.BUGS,
     *tasks.BUGS,
     *tasks.MODEL_BUGS,
+    *cache.BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 SEEDS = (30_011, 30_001, 30_003)
 """With an upgrade, a birth and a lost disk; `make sim` plays hundreds."""
-SPARE_SEEDS = [seed for seed in range(30_012, 30_030) if not Scenario.drawn(seed).programs and seed % SICK_EVERY != 10]
+SPARE_SEEDS = [seed for seed in range(30_012, 30_028) if not Scenario.drawn(seed).programs and seed % SICK_EVERY != 10]
 """Played only if those miss a rare state."""
 THREE_NODES = 9
 """A seed."""
@@ -98,9 +98,11 @@ def test_applications_same_seed_twice_gives_the_identical_run() -> None:
 
 
 def test_share_of_seeds_with_the_edge() -> None:
-    """Every third seed has it, whatever else it draws, and so have those with programs or sick nodes."""
+    """Every third seed has it, whatever else it draws, and so have those with programs, the cache or sick nodes."""
     drawn = [Scenario.drawn(seed) for seed in range(30)]
-    wanted = [not each.seed % EDGE_EVERY or each.programs or each.kinds[0] in sick_nodes.KINDS for each in drawn]
+    wanted = [
+        not each.seed % EDGE_EVERY or each.programs or each.cache or each.kinds[0] in sick_nodes.KINDS for each in drawn
+    ]
     assert wanted == [scenario.edge for scenario in drawn]
     assert not any(set(scenario.kinds) & set(nemesis.CLIENT_KINDS) for scenario in drawn if not scenario.edge)
     without = Scenario.drawn(3, edge=False)

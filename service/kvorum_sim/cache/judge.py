@@ -1,0 +1,147 @@
+"""
+Checks the promises of the memory cache (docs/guarantees.md) against what programs were told.
+
+The judge sees only calls and elections. Each value is the number of the call that wrote it, and each increment of a
+counter has a digit of its own.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from typing import TYPE_CHECKING, Final
+
+from kvorum_sim.cache.calls import NEVER, READS
+from kvorum_sim.probes import Probe
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator, Mapping, Sequence
+
+    from kvorum_sim.cache.calls import Call, Moment
+
+STALE_S: Final = 0.25
+"""As the guarantees say. It is not imported, so that the product cannot change it unnoticed."""
+
+BASE: Final = 8
+"""An increment adds a power of this number, so a sum shows how often each one has counted."""
+
+
+class Judge:
+    """
+    The judge of one history.
+
+    Args:
+        calls: All calls, in the order in which they began.
+        told: When a program first learnt through the store that a call has returned, by program and call's number.
+    """
+
+    def __init__(self, calls: Sequence[Call], told: Mapping[tuple[str, int], Moment]) -> None:
+        self.probes: Counter[str] = Counter()
+        self._calls = calls
+        self._known = dict(told)
+        """When a program first knew of a write, by program and write's number."""
+        self._by_key: defaultdict[bytes, list[Call]] = defaultdict(list)
+        for call in calls:
+            self._by_key[call.key].append(call)
+            seen = call.result if call.kind in READS else call.number
+            if call.is_ok and seen is not None:
+                self._known[call.program, seen] = min(call.ended, self._known.get((call.program, seen), NEVER))
+        self._clears = [call for call in calls if call.kind == "CLEAR"]
+        self._settled = {call: self._settled_at(call) for call in calls if call.kind not in READS}
+
+    def _settled_at(self, write: Call) -> Moment:
+        """From when on a write cannot take effect any more."""
+        if write.is_ok:
+            return write.ended
+        own = (call for call in self._calls if call.program == write.program and call.kind not in READS)
+        return min((call.ended for call in own if call.is_ok and call.begun > write.ended), default=NEVER)
+
+    def findings(self) -> Iterator[str]:
+        """Each broken promise."""
+        for calls in self._by_key.values():
+            changes = [call for call in calls if call.kind in ("SET", "DELETE")] + self._clears
+            for call in calls:
+                if call.is_ok:
+                    yield from self._of_call(call, calls, changes)
+
+    def _of_call(self, call: Call, of_its_key: list[Call], changes: list[Call]) -> Iterator[str]:
+        if call.kind == "ADD":
+            yield from self._of_add(call, of_its_key)
+        elif call.kind == "INCREMENT_OR_ADD":
+            yield from self._of_increment(call, of_its_key)
+        elif call.kind in READS and call.result is None:
+            yield from self._of_miss(call, changes)
+        elif call.kind in READS:
+            yield from self._of_hit(call, changes)
+
+    # --- reads ---
+
+    def _precedes(self, earlier: Call, later: Call) -> bool:
+        """Whether the first write cannot take effect after the second one, which has succeeded."""
+        if earlier.program == later.program:
+            return earlier.ended < later.begun
+        return self._settled[earlier] < later.begun
+
+    def _why_seen(self, write: Call, read: Call) -> str:
+        """Why a read must show a write that has returned before it; empty if it need not."""
+        if read.kind == "strict read":
+            return "the read is strict"
+        if read.begun.seconds - write.ended.seconds >= STALE_S:
+            return f"that was at least {STALE_S} s before"
+        if self._known.get((read.program, write.number), NEVER) < read.begun:
+            return "its program knew of that"
+        return ""
+
+    def _of_hit(self, read: Call, changes: list[Call]) -> Iterator[str]:
+        source = next((call for call in changes if call.kind == "SET" and call.number == read.result), None)
+        if source is None or source.begun > read.ended:
+            yield f"{read} has a value that nobody had written"
+            return
+        for newer in changes:
+            if not (newer.has_returned_before(read.begun) and self._precedes(source, newer)):
+                continue
+            if why := self._why_seen(newer, read):
+                yield f"{read} has the older value of {source}, although {newer} had returned, and {why}"
+            self.probes[Probe.CACHE_STALE] += 1
+
+    def _of_miss(self, read: Call, changes: list[Call]) -> Iterator[str]:
+        removals = [call for call in changes if call.kind != "SET" and call.begun < read.ended]
+        for write in changes:
+            if not (write.kind == "SET" and _is_there_for(write, read) and self._why_seen(write, read)):
+                continue
+            if all(self._precedes(removal, write) for removal in removals):
+                yield f"{read} misses {write} within one leadership"
+
+    # --- increments and adds ---
+
+    def _of_increment(self, increment: Call, others: list[Call]) -> Iterator[str]:
+        total = increment.result or 0
+        if total >= BASE * max(other.delta for other in others if other.begun < increment.ended):
+            yield f"{increment} has a sum that nobody had added"
+        for other in others:
+            times = total // other.delta % BASE
+            if times > 1:
+                yield f"{other} counts {times} times in {increment}"
+            elif not times and (other is increment or _is_there_for(other, increment)):
+                yield f"{other} is missing in the sum of {increment}"
+
+    def _of_add(self, add: Call, others: list[Call]) -> Iterator[str]:
+        rivals = [other for other in others if other is not add and other.begun < add.ended]
+        if not add.result and not any(map(_may_have_won, rivals)):
+            yield f"{add} has lost, and no other add has won"
+        for rival in rivals:
+            if add.result and rival.result and _in_one_leadership(add, rival):
+                yield f"{add} and {rival} have both won within one leadership"
+
+
+def _is_there_for(write: Call, later: Call) -> bool:
+    """Whether a write has returned before a call, and the leader has stayed."""
+    return write.has_returned_before(later.begun) and _in_one_leadership(write, later)
+
+
+def _may_have_won(add: Call) -> bool:
+    """An add may win under one leader, lose its reply, and then lose under the next leader."""
+    return not add.is_ok or bool(add.result) or add.begun.elections != add.ended.elections
+
+
+def _in_one_leadership(one: Call, other: Call) -> bool:
+    return min(one.begun, other.begun).elections == max(one.ended, other.ended).elections
