@@ -68,10 +68,7 @@ class _Process(Topics):
                 for channel, until in self.groups.get(topic[1], {}).items():
                     mail[channel] += [value] * (until > now)
             elif topic[0] == "process":
-                try:
-                    self._obey(value, mail)
-                except ValueError:
-                    self.drop("one is not in the layer's format")
+                self._obey_if_readable(value, mail)
             elif topic[0] == "all":
                 self._flush(mail)
         if dropped := Inbox.fill({self.inbox(channel): messages for channel, messages in mail.items() if messages}):
@@ -85,6 +82,12 @@ class _Process(Topics):
         for inbox in [*self.inboxes.values()]:
             with inbox.lock:
                 inbox.messages.clear()
+
+    def _obey_if_readable(self, order: bytes, mail: dict[str, list[bytes]]) -> None:
+        try:
+            self._obey(order, mail)
+        except ValueError:
+            self.drop("one is not in the layer's format")
 
     def _obey(self, order: bytes, mail: dict[str, list[bytes]]) -> None:
         verb, channel, rest = order.split(b" ", 2)
