@@ -1,75 +1,163 @@
 """
-Django's `cache.set` on three nodes of kvorum, with a budget and without, beside django-redis, in alternating rounds.
+A Django site's calls on kvorum's two caches, beside Django's RedisCache on one plain Redis, in alternating rounds.
 
-One thread writes new keys. The bounded cache is full from the start, so each write evicts an entry. Redis has two
-replicas and syncs every write; each of its writes waits for one replica, by WAIT. Needs `redis-server` on PATH.
+    make cache-speed                                                       # everything, in about three minutes
+    make cache-speed TRIAL="--calls page --sides memory --processes 1"     # one figure
+
+A page loads a session, passes a throttle, and makes eight gets, of which one misses and is set. A reading page has no
+throttle and no miss. kvorum has three nodes. Redis always takes part, and needs `redis-server` on PATH.
 """
 
 import itertools
-import os
+import multiprocessing
+import statistics
 import time
-from collections.abc import Callable
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
-from typing import Any
+from importlib import metadata
+from typing import Any, Final, NamedTuple
 
-from bench.celery_speed import counts, for_each
+from bench.cache_site import Site, on_kvorum, on_redis
 from bench.clusters import BenchError, Cluster, Kvorum, Redis
-from bench.runner import Harness, Parser, alternate
-from bench.verdicts import at_least
+from bench.runner import Harness, Parser, Ratio, alternate
+from bench.verdicts import Verdict, at_least
 
-_numbers = itertools.count()
+CALLS: Final = ("page", "reading-page", "get", "set-2k", "set-100k")
+SIDES: Final = ("memory", "durable")
+RATIOS_MIN: Final = {"page": 0.8, "reading-page": 0.8, "set-2k": 0.4, "set-100k": 0.3}
+"""Of the memory cache's rate to Redis's."""
+PAGE_CPU_MS_MAX: Final = 2.5
+DURABLE_CPU_SHARE_MAX: Final = 1 / 6
+WARMING_CALLS: Final = 10
+
+_sites: Final[list[Site]] = []
+"""In a site's process: its site."""
 
 
-def one_round(name: str, write: Callable[[str, bytes], object], cluster: Cluster, options: Any) -> float:
-    """Returns the writes a second, and prints the requests for each."""
-    value, done, before, began = os.urandom(options.bytes), 0, counts(cluster), time.monotonic()
-    while (seconds := time.monotonic() - began) < options.seconds:
-        write(f"page{next(_numbers)}", value)
+class Round(NamedTuple):
+    """The calls a second of all processes, and the CPU time for one call."""
+
+    rate: float
+    site_cpu_ms: float
+    servers_cpu_ms: float
+
+
+def _open_site(settings: dict[str, Any], number: int) -> None:
+    _sites.append(Site(settings, number))
+
+
+def _prepare(step: str) -> None:
+    getattr(_sites[0], step)()
+
+
+def _warm(name: str) -> None:
+    for _ in range(WARMING_CALLS):
+        _sites[0].calls[name]()
+
+
+def _time(name: str, seconds: float) -> tuple[int, float, float]:
+    """The calls, their time, and their CPU time."""
+    (site,) = _sites
+    call, done = site.calls[name], 0
+    began, cpu_before = time.perf_counter(), time.process_time()
+    while time.perf_counter() < began + seconds:
+        call()
         done += 1
-    for_each(f"a write, {name}", done, counts(cluster) - before)
-    return done / seconds
+    took_s, cpu_s = time.perf_counter() - began, time.process_time() - cpu_before
+    if hasattr(site.cache, "stats") and site.cache.stats().dropped:
+        raise BenchError("the cache has dropped writes")
+    return done, took_s, cpu_s
+
+
+class Side:
+    """The processes of a site, and their servers."""
+
+    def __init__(self, harness: Harness, servers: Cluster, settings: dict[str, Any]) -> None:
+        self._servers = servers
+        spawn = multiprocessing.get_context("spawn")
+        self._processes = [
+            harness.enter(ProcessPoolExecutor(1, spawn, _open_site, (settings, number)))
+            for number in range(max(harness.options.processes))
+        ]
+
+    def prepare(self, step: str) -> None:
+        """Call a method of the first process's site."""
+        self._processes[0].submit(_prepare, step).result()
+
+    def _in_each(self, count: int, *work: Any) -> list[Any]:
+        futures = [process.submit(*work) for process in self._processes[:count]]
+        return [future.result() for future in futures]
+
+    def one_round(self, call: str, processes: int, seconds: float) -> Round:
+        """So many processes make one call without a pause."""
+        self._in_each(processes, _warm, call)
+        before = sum(self._servers.cpu_seconds())
+        timed = self._in_each(processes, _time, call, seconds)
+        servers_cpu_s = sum(self._servers.cpu_seconds()) - before
+        calls = sum(done for done, _, _ in timed)
+        rate = sum(done / took_s for done, took_s, _ in timed)
+        site_cpu_s = sum(cpu_s for _, _, cpu_s in timed)
+        return Round(rate, 1000 * site_cpu_s / calls, 1000 * servers_cpu_s / calls)
+
+
+def _median(rounds: list[Round]) -> Round:
+    return Round(*map(statistics.median, zip(*rounds, strict=True)))
+
+
+def judge_cpu(title: str, rounds: dict[str, list[Round]]) -> Verdict:
+    """The nodes' CPU time for a page is small, or a small share of the durable cache's."""
+    cpu_ms = _median(rounds["memory"]).servers_cpu_ms
+    criterion = f"{title}: the nodes' CPU time at most {PAGE_CPU_MS_MAX} ms, or a sixth of the durable cache's"
+    if "durable" not in rounds:
+        return Verdict(criterion, cpu_ms <= PAGE_CPU_MS_MAX, f"{cpu_ms:.2f} ms")
+    share = Ratio.of(*([each.servers_cpu_ms for each in rounds[side]] for side in SIDES))
+    holds = cpu_ms <= PAGE_CPU_MS_MAX or share.median <= DURABLE_CPU_SHARE_MAX
+    return Verdict(criterion, holds, f"{cpu_ms:.2f} ms, a share of {share}")
+
+
+def compare(harness: Harness, sides: dict[str, Side], call: str, processes: int) -> None:
+    """Measure and judge one call with one count of processes."""
+    options, title = harness.options, f"{call} x {processes}"
+    for side in sides.values():
+        side.prepare("fill")  # an earlier call may have evicted the entries
+    turns = {name: partial(side.one_round, call, processes, options.seconds) for name, side in sides.items()}
+    rounds = alternate(turns, options.rounds)
+    harness.figures[title] = {name: [each._asdict() for each in own] for name, own in rounds.items()}
+    rates = {name: [each.rate for each in own] for name, own in rounds.items()}
+    for name in sides:
+        rate, site_cpu_ms, servers_cpu_ms = _median(rounds[name])
+        ratio = "" if name == "redis" else Ratio.of(rates[name], rates["redis"])
+        print(f"{title:18}{name:9}{rate:9,.0f}{site_cpu_ms:10.3f}{servers_cpu_ms:12.3f}  {ratio}", flush=True)
+    ratios = {name: harness.ratio(f"{title}, {name} / Redis", rates[name], rates["redis"]) for name in options.sides}
+    if "memory" in sides and call in RATIOS_MIN:
+        harness.verdicts.append(at_least(f"{title}: memory / Redis", ratios["memory"], RATIOS_MIN[call]))
+    if "memory" in sides and call == "page":
+        harness.verdicts.append(judge_cpu(title, rounds))
 
 
 def add_options(parser: Parser) -> None:
-    """The sizes and the rounds."""
-    parser.number("--entries", 2000, "the budget")
-    parser.number("--bytes", 2000, "of a value")
-    parser.number("--seconds", 3.0, "of each side in a round")
-    parser.number("--rounds", 6)
+    """What is measured, and for how long."""
+    parser.add_argument("--calls", nargs="+", choices=CALLS, default=CALLS, help="default: all")
+    parser.add_argument("--sides", nargs="+", choices=SIDES, default=SIDES, help="beside Redis (default: both)")
+    parser.numbers("--processes", [1, 4], "of the site")
+    parser.number("--seconds", 1.0, "of each side in a round")
+    parser.number("--rounds", 5)
 
 
 def run(harness: Harness) -> None:
-    """Measure and judge."""
-    from django.conf import settings  # noqa: PLC0415 - `--help` works without Django
-    from django.core.cache import caches  # noqa: PLC0415
-
-    options, folder = harness.options, harness.folder
-    cluster, redis = harness.enter(Kvorum(folder)), harness.enter(Redis(folder))
-    ours = {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": cluster.url}
-    settings.configure(
-        CACHES={
-            "default": ours,
-            "bounded": ours | {"KEY_PREFIX": "bounded", "OPTIONS": {"MAX_ENTRIES": options.entries}},
-            "redis": {"BACKEND": "django_redis.cache.RedisCache", "LOCATION": f"redis://{redis.leader}/0"},
-        }
+    """Start the servers and the sites, and compare each call."""
+    options = harness.options
+    print(
+        f"Django {metadata.version('django')}, redis {metadata.version('redis')}, hiredis {metadata.version('hiredis')}"
     )
-    bounded, theirs = caches["bounded"], caches["redis"]
-
-    def to_redis(key: str, value: bytes) -> None:
-        theirs.set(key, value)
-        theirs.client.get_client().wait(1, 0)  # one thread has one connection, whose writes WAIT waits for
-
-    bounded.set_many({f"first{number}": bytes(options.bytes) for number in range(options.entries)})
-    sides = {
-        "bounded": (bounded.set, cluster),
-        "unbounded": (caches["default"].set, cluster),
-        "Redis": (to_redis, redis),
-    }
-    rates = alternate({name: partial(one_round, name, *side, options) for name, side in sides.items()}, options.rounds)
-    if not options.entries <= (held := len(bounded.keys("*"))) <= options.entries + 150:
-        raise BenchError(f"the bounded cache holds {held} entries")
-    if bounded.stats().dropped or caches["default"].stats().dropped or caches["default"].stats().evictions:
-        raise BenchError("the volume is too small: writes were dropped, or the unbounded cache has evicted")
-    harness.ratio("bounded writes a second / Redis", rates["bounded"], rates["Redis"])
-    ratio = harness.ratio("bounded writes a second / unbounded", rates["bounded"], rates["unbounded"])
-    harness.verdicts.append(at_least("a bounded cache's rate / an unbounded one's", ratio, 0.8))
+    cluster = harness.enter(Kvorum(harness.folder))
+    redis = harness.enter(Redis(harness.folder, nodes=1, durable=False))
+    sides = {"redis": Side(harness, redis, on_redis(f"redis://{redis.leader}/0"))}
+    for name in options.sides:
+        settings = on_kvorum(f"{cluster.url}-{name}?timeout=60", in_memory=name == "memory")
+        sides[name] = Side(harness, cluster, settings)
+    for side in sides.values():
+        side.prepare("log_in")
+    print(f"{'call x processes':18}{'side':9}{'a second':>9}{'site, ms':>10}{'servers, ms':>12}  rate / Redis")
+    for call, processes in itertools.product(options.calls, options.processes):
+        compare(harness, sides, call, processes)

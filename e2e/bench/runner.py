@@ -32,10 +32,11 @@ Result = dict[str, Any]
 """What `--json` keeps."""
 
 NAMES: Final = (
-    "against", "archive", "backups", "cache-speed", "calls", "celery-faults", "celery-soak", "celery-speed", "clear",
-    "client-cpu", "console", "endurance", "engines", "failover", "false-alarms", "fleet", "footprint", "handshakes",
-    "idle", "job-queue", "job-queue-soak", "moments", "prices", "programs", "protection", "read-scaling", "restart",
-    "sick", "sockets", "steady", "strategies", "tasks", "tasks-soak", "throughput", "used-store",
+    "against", "archive", "backups", "cache-bounds", "cache-speed", "calls", "celery-faults", "celery-soak",
+    "celery-speed", "clear", "client-cpu", "console", "endurance", "engines", "failover", "false-alarms", "fleet",
+    "footprint", "handshakes", "idle", "job-queue", "job-queue-soak", "moments", "prices", "programs", "protection",
+    "read-scaling", "restart", "sick", "sockets", "steady", "strategies", "tasks", "tasks-soak", "throughput",
+    "used-store",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 
