@@ -82,6 +82,7 @@ urlpatterns = [
     path("order/<number>", order),
     path("result/<task>", lambda _, task: HttpResponse(str(celery.AsyncResult(task).result))),
     path("article/<int:number>", article),
+    path("offer", article),
     path("stats", lambda _: JsonResponse(asdict(cache.stats()))),
 ]
 

@@ -28,6 +28,7 @@ MANUAL: Final = Path(__file__).parents[2] / "docs" / "switch-redis-off.md"
 QUOTA_BYTES: Final = 256 << 20
 CRAWL_S: Final = 600.0  # only ends a run that hangs
 PATIENCE_S: Final = 30.0
+DURABLE: Final = 'del CACHES["default"]["OPTIONS"]["IN_MEMORY"]\n'
 FLAGS: Final = ["--disable-gpu", "--disable-software-rasterizer"]  # an emulated GPU only costs CPU time
 
 
@@ -36,11 +37,13 @@ class Site:
 
     def __init__(self, python: str, folder: Path, url: str, also: str) -> None:
         (settings,) = code(MANUAL.read_text(encoding="utf-8"), "py", "# settings.py")
-        (folder / "manual.py").write_text(settings.replace("kvorum://localhost/", f"{url}/") + also)
+        settings = settings.replace("kvorum://localhost/", f"{url}/") + "\n" + also
+        (folder / "manual.py").write_text(settings)
         (folder / "shipped").touch()
         names: dict[str, Any] = {"INSTALLED_APPS": []}
         exec(settings, names)
-        self.record = Record(names["CACHES"]["default"]["OPTIONS"]["MAX_BYTES"])
+        cache = names["CACHES"]["default"]["OPTIONS"]
+        self.record = Record(cache["MAX_BYTES"], is_in_memory=cache.get("IN_MEMORY", False))
         self.python, self.folder, self.ports = python, folder, find_free_ports(2)
 
     @contextlib.contextmanager
@@ -89,11 +92,21 @@ class Site:
         return (self.folder / "shipped").read_text().split()
 
 
+def stored_bytes(cluster: LocalCluster) -> int:
+    """The largest store. A log does not count: it is no part of the quota, and begins at its full size."""
+    sizes = [0] * len(cluster.nodes)
+    for node in cluster.nodes:
+        for path in node.data_directory.rglob("*"):
+            with contextlib.suppress(FileNotFoundError):
+                if not path.is_relative_to(node.data_directory / "log"):
+                    sizes[node.node_id] += path.stat().st_size
+    return max(sizes)
+
+
 def crawl(site: Site, cluster: LocalCluster) -> None:
     """Fetch new articles from both replicas. The leader dies when the cache is first full, and then comes back."""
     record, deadline = site.record, time.monotonic() + CRAWL_S
-    first = site.get(0, "/article/0")
-    record.was_cached = first == site.get(1, "/article/0")
+    record.was_cached = site.get(0, "/article/0") == site.get(1, "/article/0")
     sizes = [0, 0]
 
     def fetch(replica: int) -> None:
@@ -105,12 +118,16 @@ def crawl(site: Site, cluster: LocalCluster) -> None:
     with ThreadPoolExecutor() as pool:
         crawlers = pool.map(fetch, range(2))
         wait_for(lambda: sum(sizes) >= record.budget_bytes, "full cache", cluster.nodes, CRAWL_S)
+        before_kill = site.get(0, "/offer")
         cluster.leader().kill()
         record.jobs_at_kill = len(site.shipped())
         cluster.leader()
+        record.was_emptied = before_kill != site.get(1, "/offer")
+        after_kill = site.get(0, "/article/0")  # from here on, only eviction removes an article
         cluster.start()
         list(crawlers)
-    record.crawled_bytes, record.was_evicted = sum(sizes), first != site.get(1, "/article/0")
+    record.crawled_bytes, record.was_evicted = sum(sizes), after_kill != site.get(1, "/article/0")
+    record.stored_bytes = stored_bytes(cluster)
 
 
 def log_in(page: Page, port: int, name: str) -> Any:
@@ -166,6 +183,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--python", default=sys.executable, help="the Python that has Django, Celery and Channels")
     parser.add_argument("--also", default="", help="Python code that follows the manual's settings")
+    parser.add_argument("--durable", action="store_true", help="use the durable cache instead of the memory cache")
     options = parser.parse_args()
     if not (chromium := shutil.which("chromium-headless-shell") or shutil.which("chromium")):
         parser.error("this needs Chromium (Debian: apt install chromium-headless-shell)")
@@ -175,7 +193,7 @@ def main() -> int:
         cluster = stack.enter_context(LocalCluster(folder, settings=f"[quota]\nsoft_limit_bytes = {QUOTA_BYTES}\n"))
         cluster.start()
         cluster.leader()
-        site = Site(options.python, folder, cluster.url, options.also)
+        site = Site(options.python, folder, cluster.url, (DURABLE if options.durable else "") + options.also)
         site.start(stack)
         playwright = stack.enter_context(sync_playwright())
         visit(site, cluster, playwright.chromium.launch(executable_path=chromium, args=FLAGS))
@@ -184,6 +202,7 @@ def main() -> int:
     print(
         f"crawled {record.crawled_bytes / 1e6:.0f} MB; budget {record.budget_bytes / 1e6:.0f} MB; cache {dict(stats)}"
     )
+    print(f"a node's store: {record.stored_bytes / 1e6:.0f} MB; emptied by the leader's death: {record.was_emptied}")
     print(f"{len(record.logins)} logins, {len(record.orders)} jobs ({record.jobs_at_kill} before the leader's death)")
     print(f"messages on the two pages: {[len(news) for news in record.news]}; {time.monotonic() - began:.0f} s")
     print(*(f"FAILED: {fault}" for fault in found) if found else ["passed: nothing was lost"], sep="\n")

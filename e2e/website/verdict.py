@@ -1,4 +1,4 @@
-"""What a run must show. Every fact comes from the browser, the crawler or the worker's file, and none from kvorum."""
+"""What a run must show. Every fact comes from the browser, the crawler or files, and none from kvorum's answers."""
 
 from collections import Counter
 from collections.abc import Iterator
@@ -13,13 +13,18 @@ class Record:
     """What was seen."""
 
     budget_bytes: int
+    is_in_memory: bool = False
     crawled_bytes: int = 0
+    stored_bytes: int = 0
+    """The files of the largest store after the crawl."""
     errors: list[str] = field(default_factory=list)
     """Requests that failed."""
     was_cached: bool = False
     """Whether the second replica served the first article as the first replica had rendered it."""
     was_evicted: bool = False
-    """Whether that article was rendered again at the end."""
+    """Whether an article that was cached after the leader's death was rendered again at the end."""
+    was_emptied: bool = False
+    """Whether a page that was cached just before the leader's death was rendered again just after it."""
     jobs_at_kill: int | None = None
     logins: dict[str, list[str]] = field(default_factory=dict)
     """For each name, whom each replica took its cookie for at the end."""
@@ -42,7 +47,8 @@ def faults(record: Record) -> list[str]:
     for page, news in enumerate(record.news):
         found |= _differences(f"messages of page {page}", sent, news)
         found[f"messages of page {page} out of order"] = [*_overtaken(news)]
-    return [f"{len(each)} {what}: {each[:3]}" for what, each in found.items() if each] + _not_tried(record)
+    losses = [f"{len(each)} {what}: {each[:3]}" for what, each in found.items() if each]
+    return losses + _not_in_memory(record) + _not_tried(record)
 
 
 def _differences(what: str, wanted: list[str], seen: list[str]) -> dict[str, list[str]]:
@@ -58,6 +64,15 @@ def _overtaken(news: list[str]) -> Iterator[str]:
         if text.startswith("ordered") and int(count) < latest.get(sender, 0):
             yield text
         latest[sender] = int(count)
+
+
+def _not_in_memory(record: Record) -> list[str]:
+    """The durable cache promises neither: its crawlers may evict any page while the leader changes."""
+    needs = {
+        "the memory cache outlived its leader": record.was_emptied,
+        "the memory cache reached the disk": record.stored_bytes < record.budget_bytes,
+    }
+    return [lack for lack, holds in needs.items() if record.is_in_memory and not holds]
 
 
 def _not_tried(record: Record) -> list[str]:

@@ -9,9 +9,11 @@ from website.verdict import Record, faults
 NEWS = ["ordered a-0", "ordered a-1", "shipped a-1", "shipped a-0"]
 GOOD = Record(
     budget_bytes=1,
+    is_in_memory=True,
     crawled_bytes=10,
     was_cached=True,
     was_evicted=True,
+    was_emptied=True,
     jobs_at_kill=1,
     logins={"ana": ["ana", "ana"]},
     orders={"a-0": "a-0", "a-1": "a-1"},
@@ -27,6 +29,8 @@ FLAWS = {
     "lost messages of page 1": {"news": [NEWS, NEWS[:-1]]},
     "repeated messages of page 0": {"news": [NEWS + NEWS[-1:], NEWS]},
     "out of order": {"news": [NEWS, NEWS[::-1]]},
+    "outlived its leader": {"was_emptied": False},
+    "reached the disk": {"stored_bytes": 1},
     "did not fill": {"crawled_bytes": 9},
     "no cached article": {"was_cached": False},
     "evicted nothing": {"was_evicted": False},
@@ -40,3 +44,8 @@ def test_each_flaw_fails_the_run(words):
     """The same record without the flaw passes."""
     assert faults(GOOD) == []
     assert words in faults(replace(GOOD, **FLAWS[words]))[0]
+
+
+def test_the_durable_cache_may_keep_its_pages():
+    """On the disk, and beyond the leader's death."""
+    assert faults(replace(GOOD, is_in_memory=False, was_emptied=False, stored_bytes=10)) == []
