@@ -125,17 +125,18 @@ def main() -> None:
     if not all(test.startswith(folders) for test in arguments.tests):
         parser.error(f"tests must lie in {', '.join(folders)}")
 
+    reasons = listed(release)
     with tempfile.TemporaryDirectory(prefix="kvorum-") as folder:
         tree = Path(folder).resolve()
         assemble(release, arguments.product, tree)
-        left_out = public_tests.left_out(tree, python_surface(release))
-        (tree / old_tests_plugin.LEFT_OUT).write_text(json.dumps(left_out))
+        plan = public_tests.left_out(tree, python_surface(release)) | {"listed": reasons}
+        (tree / old_tests_plugin.PLAN).write_text(json.dumps(plan))
         (tree / old_tests_plugin.OUTCOMES).touch()
         for suite in SUITES:
             run(suite, tree, arguments.tests)
         outcomes = outcomes_in(tree)
 
-    reasons, counts = listed(release), Counter(outcomes.values())
+    counts = Counter(outcomes.values())
     found = complaints(outcomes, reasons, is_whole=not arguments.tests)
     known = [f"differs as listed: {test}: {reasons[test]}" for test in reasons if outcomes.get(test) == "failed"]
     total = f"tests of {release}: {counts['passed']} pass, {counts['failed']} differ, {counts['skipped']} are skipped"

@@ -4,29 +4,31 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    import pytest
+import pytest
 
-LEFT_OUT, OUTCOMES = "left-out.json", "outcomes.jsonl"
+PLAN, OUTCOMES = "plan.json", "outcomes.jsonl"
 """Files in the directory where pytest runs."""
+LISTED_TIMEOUT_S = 30
+"""For a known difference, which may be a wait that never ends."""
 
 _outcomes = Path(OUTCOMES).absolute()  # tests change the directory
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """A file without a chosen test is not imported."""
-    left_out = json.loads((config.rootpath / LEFT_OUT).read_text())
-    return str(collection_path) in left_out["paths"] or None
+    plan = json.loads((config.rootpath / PLAN).read_text())
+    return str(collection_path) in plan["paths"] or None
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    private = json.loads((config.rootpath / LEFT_OUT).read_text())["names"]
+    plan = json.loads((config.rootpath / PLAN).read_text())
     chosen, others = [], []
     for item in items:
         name = item.nodeid.partition("[")[0].split("::")[1]
-        (others if name in private.get(str(item.path), ()) else chosen).append(item)
+        (others if name in plan["names"].get(str(item.path), ()) else chosen).append(item)
+        if item.nodeid in plan["listed"]:
+            item.add_marker(pytest.mark.timeout(LISTED_TIMEOUT_S), append=False)
     config.hook.pytest_deselected(items=others)
     items[:] = chosen
 
