@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed sockets website moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive strategies read-scaling calls prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -227,8 +227,11 @@ celery-faults: install-celery ## try Celery's four pools while workers and nodes
 celery-soak: install-celery ## run Celery's tasks and chords while workers and leaders are killed; TRIAL=--help
 	@$(MEASURE_CELERY) celery-soak $(TRIAL)
 
-cache-speed: install-celery ## measure Django's cache on kvorum beside django-redis; needs redis-server; TRIAL=--help
+cache-speed: install-celery ## measure Django's pages on kvorum's two caches beside Redis; needs redis-server; TRIAL=--help
 	@$(MEASURE_CELERY) cache-speed $(TRIAL)
+
+cache-bounds: install-celery ## overfill and flood the memory cache, and watch the leader's memory, loop and locks; TRIAL=--help
+	@$(MEASURE_CELERY) cache-bounds $(TRIAL)
 
 sockets: $(FRAMEWORKS)/django/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server; TRIAL=--help
 	@$(subst $(BIN)/,$(FRAMEWORKS)/bin/,$(MEASURE)) sockets $(TRIAL)
@@ -254,9 +257,9 @@ read-scaling: $(READY) ## measure reads a second on 1, 3 and 5 nodes with equal 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
 	@$(MEASURE) calls $(CALLS)
 
-prices: $(READY) ## count the work of common calls, and fail at 3 % more than is recorded; PRICES=--help
+prices: install-celery ## count the work of common calls, and fail at 3 % more than is recorded; PRICES=--help
 	@$(NEED_C)
-	@$(MEASURE) prices $(PRICES)
+	@$(MEASURE_CELERY) prices $(PRICES)
 
 steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; STEADY=--help
 	@$(NEED_C)

@@ -76,19 +76,20 @@ def _checkout(given: str, folder: Path) -> Path:
     return folder
 
 
-def _count(folder: Path, checkout: Path, seed: int) -> dict[str, dict[str, float]]:
-    """The parts of each price: functions, system calls or methods."""
+def _count(program: str, folder: Path, checkout: Path, seed: int) -> dict[str, dict[str, float]]:
+    """The parts of each price that a program counts: functions, system calls or methods."""
+    folder.mkdir()
     headers = f"-I{sysconfig.get_path('include')}"
     library = compiled(HERE / "lockstep.c", folder / "lockstep.so", "-shared", "-fPIC", headers, "-ldl", "-lpthread")
     environment = {
-        "PYTHONPATH": os.pathsep.join(map(str, [*(checkout / package for package in PACKAGES), folder])),
+        "PYTHONPATH": os.pathsep.join(map(str, [*(checkout / package for package in PACKAGES), folder, HERE.parent])),
         "PYTHONHASHSEED": str(seed),
         "LOCKSTEP_SEED": str(seed),
         "LD_PRELOAD": str(library),
         "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", ""),
         "KVORUM_DEPLOYMENT__LISTEN": "127.0.0.1",
     }
-    command = [sys.executable, "-P", HERE / "prices_calls.py"]
+    command = [sys.executable, "-P", HERE / f"prices_{program}.py"]
     with (output := folder / "output").open("w") as file:
         done = subprocess.run(
             command, cwd=folder, env=environment, stdout=file, stderr=file, timeout=PATIENCE_S, check=False
@@ -117,7 +118,10 @@ def run(harness: Harness) -> None:
     """Count, and then record or compare."""
     options = harness.options
     before = {} if options.record else recorded(options.file)
-    parts = _count(harness.folder, _checkout(options.checkout, harness.folder), options.seed)
+    checkout, parts = _checkout(options.checkout, harness.folder), {}
+    has_memory_cache = (checkout / "service" / "kvorum" / "cache").is_dir()
+    for program in ("calls", "site") if has_memory_cache else ("calls",):
+        parts |= _count(program, harness.folder / program, checkout, options.seed)
     prices = {name: float(f"{sum(counts.values()):.5g}") for name, counts in parts.items()}
     harness.figures |= {"prices": prices, "recorded": before, "parts": parts}
     if options.record:

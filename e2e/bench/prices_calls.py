@@ -30,6 +30,8 @@ from kvorum.admin.client import AdminClient
 from kvorum.testing import LocalCluster
 from kvorum.testing.settling import is_settled
 
+BENCHMARKS: Final = f"{Path(__file__).parent}/"
+"""Code in this folder has no price."""
 NODES: Final = {"leader", "followers"}
 CALLS: Final = 160
 WRITERS: Final = 64
@@ -116,13 +118,13 @@ class Counting:
         counts = self.counts[call] = defaultdict(lambda: defaultdict(Counter))
         for row in Path("rows").read_text(errors="replace").splitlines():
             pid, count, unit, name = row.split("\t")
-            if (role := self._roles.get(int(pid), "children")) in roles and not name.startswith(__file__):
+            if (role := self._roles.get(int(pid), "children")) in roles and not name.startswith(BENCHMARKS):
                 counts[role][unit][name] += int(count) / operations
         assert all(counts[role]["byte codes"] for role in roles), f"{call}: a process was not traced"
         counts["all"]["requests"] = {name: count / operations for name, count in (self._requests() - before).items()}
 
 
-def _repeat(call: Callable[[int], object], times: int) -> None:
+def repeat(call: Callable[[int], object], times: int) -> None:
     """Spread the calls evenly over one second."""
     began = time.monotonic()
     for number in range(times):
@@ -135,9 +137,9 @@ def set_and_get(counting: Counting) -> None:
     with kvorum.connect(counting.cluster.url) as db:
         calls = {"set": lambda n: db.set(("key", n % BATCH), RECORD), "get": lambda n: db.get(("key", n % BATCH))}
         for name, call in calls.items():
-            _repeat(call, CALLS)
+            repeat(call, CALLS)
             with counting.count(name, CALLS, {"caller", *NODES}):
-                _repeat(call, CALLS)
+                repeat(call, CALLS)
         assert db.get(("key", 0)) == RECORD
 
 
@@ -155,9 +157,9 @@ def writers(counting: Counting, *, ids: bool) -> None:
             client._send("setKey", request=request)  # noqa: SLF001 - a public call would wait for its reply
         assert all(client._recv("setKey").success for client in clients)  # noqa: SLF001
 
-    _repeat(write, ROUNDS if ids else ROUNDS // 8)
+    repeat(write, ROUNDS if ids else ROUNDS // 8)
     with counting.count(f"64 writers {'with' if ids else 'without'} ids", ROUNDS * WRITERS, NODES):
-        _repeat(write, ROUNDS)
+        repeat(write, ROUNDS)
     for client in clients:
         client.close()
 
@@ -185,38 +187,47 @@ def tasks(counting: Counting) -> None:
     def call(number: int) -> None:
         assert priced.echo.enqueue(number).result(timeout=WAIT_S) == number
 
-    _repeat(call, TASKS // 2)
+    repeat(call, TASKS // 2)
     with counting.count("single task", TASKS, {"caller", "parent", "children", *NODES}):
-        _repeat(call, TASKS)
+        repeat(call, TASKS)
     queue = priced.app.queue()
     queue.pause()
     for _ in range(BACKLOG // BATCH):
         jobs = priced.app.db.run(lambda tr: [priced.echo.using(tr=tr).enqueue(number) for number in range(BATCH)])
     last, done = priced.app.job(jobs[-1].id), queue.stats().done
     with counting.count("job of a backlog", BACKLOG, {"parent", "children", *NODES}):
-        _repeat(lambda _: (queue.resume(), last.result(timeout=WAIT_S)), 1)
+        repeat(lambda _: (queue.resume(), last.result(timeout=WAIT_S)), 1)
     assert queue.stats().done - done == BACKLOG
 
 
-def main() -> None:
-    """Count every call."""
-    for module in ("kvorum.cli.commands", "kvorum.app.run", "kvorum_client.tasks.worker"):
-        importlib.import_module(module)  # once for all forks, and before tracing slows it
-    threading.setprofile(_trace_thread)
-    _trace_thread()
-    counting = Counting()
+def store_and_tasks(counting: Counting) -> None:
+    """The calls of this program."""
     set_and_get(counting)
     writers(counting, ids=False)
     writers(counting, ids=True)
     asyncio.run(gathered_writers(counting))
     tasks(counting)
+
+
+def _count(calls: Callable[[Counting], None]) -> None:
+    for module in ("kvorum.cli.commands", "kvorum.app.run", "kvorum_client.tasks.worker"):
+        importlib.import_module(module)  # once for all forks, and before tracing slows it
+    threading.setprofile(_trace_thread)
+    _trace_thread()
+    counting = Counting()
+    calls(counting)
     Path("counts.json").write_text(json.dumps(counting.counts))
 
 
-if __name__ == "__main__":
+def main(calls: Callable[[Counting], None]) -> None:
+    """Count these calls on a new cluster, and end the process."""
     try:
-        main()
+        _count(calls)
     finally:
         if sys.exception():
             traceback.print_exc()
         os._exit(bool(sys.exception()))  # without any cleanup, which could wait for the forks
+
+
+if __name__ == "__main__":
+    main(store_and_tasks)
