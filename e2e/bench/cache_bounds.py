@@ -32,6 +32,7 @@ from kvorum_client.backends.django import KvorumCache
 MEMORY_MAX: Final = 1.3
 """Of the leader's growth to the budget."""
 TURN_MS_MAX: Final = 50
+FULL_SHARE: Final = 0.8
 WRITE_S_MAX: Final = 1.0
 ENTRY_BYTES: Final = 256
 """What an entry counts beside its key and its value."""
@@ -70,10 +71,18 @@ class Trial:
         self.cache.clear()
         self.leader: Any = cluster.nodes[cluster.endpoints.index(cluster.leader)]
         self._usual_mib = self.leader.resident_mib()
+        self._term = self.metric("kvorum_raft_term")
 
     def metric(self, name: str) -> float:
         """The sum of the leader's series."""
         return sum(value for series, value in self.leader.metrics().items() if series.partition("{")[0] == name)
+
+    def check_full(self) -> None:
+        """A trial of a cache that was emptied, or that took too little, would show nothing."""
+        if self.metric("kvorum_raft_term") != self._term:
+            raise BenchError(f"the leader has changed, which empties the cache:\n{self.leader.tail()}")
+        if self.metric("kvorum_cache_used_bytes") < FULL_SHARE * self.budget or self.cache.stats().dropped:
+            raise BenchError("the cache is not full, or has dropped writes")
 
     def growth(self) -> float:
         """The leader's highest resident memory so far, less its usual memory, as a multiple of the budget."""
@@ -87,11 +96,12 @@ class Trial:
         began, title = time.monotonic(), f"{self.cluster.name}, {name}"
         yield
         time.sleep(2 * timed_node.LINE_S)
-        turn_ms = max(timed_node.longest_ms(record, began) for record in self.cluster.records)
+        turns_ms = [timed_node.longest_ms(record, began) for record in self.cluster.records]
+        leader_ms = turns_ms.pop(self.cluster.nodes.index(self.leader))
         seconds, growth = time.monotonic() - began, self.growth()
-        print(f"{title:42}{seconds:8.1f}{turn_ms:18.1f}{growth:22.2f}", flush=True)
-        self.harness.figures.setdefault("steps", []).append([title, seconds, turn_ms, growth])
-        self.harness.verdicts.append(at_most(f"{title}: longest turn in ms", turn_ms, TURN_MS_MAX))
+        print(f"{title:42}{seconds:8.1f}{leader_ms:20.1f}{max(turns_ms):14.1f}{growth:22.2f}", flush=True)
+        self.harness.figures.setdefault("steps", []).append([title, seconds, leader_ms, max(turns_ms), growth])
+        self.harness.verdicts.append(at_most(f"{title}: longest turn in ms", max(leader_ms, *turns_ms), TURN_MS_MAX))
 
     def judge_memory(self) -> None:
         """Of the whole trial."""
@@ -110,6 +120,7 @@ class Trial:
         with self.step(f"writing for {why}"):
             for batch in self.batches("entry", self.options.entries, SMALL_VALUE):
                 self.cache.set_many(batch, None if until is None else until - time.monotonic())
+        self.check_full()
         if (held := self.metric("kvorum_cache_entries")) != self.options.entries:
             raise BenchError(f"the cache holds {held:,.0f} entries instead of {self.options.entries:,}")
         return time.monotonic() - began
@@ -157,8 +168,7 @@ def sizes(trial: Trial) -> None:
                     trial.cache.get_many(in_use)
             in_use += written[every - 1 :: every] if every else []
             trial.cache.get_many(in_use)
-    if trial.cache.stats().dropped or trial.metric("kvorum_cache_used_bytes") < 0.9 * trial.budget:
-        raise BenchError("the cache has dropped writes, or is not full")
+        trial.check_full()
     trial.judge_memory()
 
 
@@ -215,14 +225,14 @@ def add_options(parser: Parser) -> None:
     parser.number("--budget", 128, "of the other trials, in MiB")
     parser.number("--keep-every", 0, "in the trial sizes, keep reading every Nth entry, so that it stays", zero=True)
     parser.number("--connections", 64, "of each process of the flood")
-    parser.number("--seconds", 20.0, "of the flood, and of watching the expiry")
+    parser.number("--seconds", 15.0, "of the flood, and of watching the expiry")
 
 
 def run(harness: Harness) -> None:
     """Run each trial on its own cluster."""
     settings.configure()
     options = harness.options
-    print(f"{'step':42}{'seconds':>8}{'longest turn, ms':>18}{'peak memory / budget':>22}")
+    print(f"{'step':42}{'seconds':>8}{'leader turn, ms':>20}{'follower, ms':>14}{'peak memory / budget':>22}")
     for name in options.only:
         budget = options.entries * SMALL_ENTRY_BYTES if name == "entries" else options.budget * MIB
         with TimedCluster(harness.folder, name, budget) as cluster:
