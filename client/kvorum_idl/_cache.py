@@ -12,3 +12,9 @@ KEYS_MAX: Final = 250
 
 ABANDONED_MAX: Final = 1024
 """Writes that one request can exclude."""
+
+EPOCH_S_MIN: Final = 1.0
+"""An epoch lasts at least this long. So a client knows that the outcome of a quicker write cannot be forgotten."""
+
+EPOCHS_APART: Final = 2**32
+"""Epochs of different leaderships differ by at least this much, and those of one leadership by less."""

@@ -41,6 +41,7 @@ def test_sessions_and_locks_outlast_the_leader_and_other_entries_do_not(tmp_path
 
 
 def test_flask_keeps_only_its_sessions_in_the_store():
+    """One call may have keys of both kinds."""
     with kvorum.connect("memory:") as db:
         cache = FlaskCache(db, in_memory="true")
         cache.set_many({"session:ana": 1, "page": 2})
@@ -50,6 +51,7 @@ def test_flask_keeps_only_its_sessions_in_the_store():
 
 
 def test_each_prefix_has_its_budget_and_clear_empties_all():
+    """Another database keeps its entries."""
     with in_memory():
         small = KvorumCache("memory:", {"KEY_PREFIX": "small", "OPTIONS": {"IN_MEMORY": True, "MAX_ENTRIES": 2}})
         other, elsewhere = KvorumCache("memory:", OPTIONS), KvorumCache("memory:?timeout=9", OPTIONS)
@@ -65,6 +67,7 @@ def test_each_prefix_has_its_budget_and_clear_empties_all():
 
 
 def test_value_above_the_limit_deletes_the_former_one(caplog):
+    """The other values of the call are stored, and a warning names the limit."""
     with in_memory():
         cache = KvorumCache("memory:", OPTIONS)
         cache.set("page", "old")
@@ -75,5 +78,6 @@ def test_value_above_the_limit_deletes_the_former_one(caplog):
 
 
 def test_option_that_is_no_flag_is_refused():
+    """At start-up."""
     with pytest.raises(ImproperlyConfigured, match="IN_MEMORY must be True or False"):
         KvorumCache("memory:", {"OPTIONS": {"IN_MEMORY": "leader"}})

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._calls.sessions import Sessions
 from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
-from kvorum_idl._cache import ABANDONED_MAX
+from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -24,12 +24,6 @@ if TYPE_CHECKING:
 
 EPOCHS_MAX: Final = 5
 """How many leaders one write may meet."""
-
-EPOCH_S_MIN: Final = 1.0
-"""A leader remembers the outcome of a write at least this long."""
-
-EPOCHS_APART: Final = 2**32
-"""Epochs that differ by less are of one leadership."""
 
 _COUNTED_ONCE: Final = frozenset({"ADD", "REPLACE", "INCREMENT", "INCREMENT_OR_ADD"})
 """The types of writes whose result is wrong if they are done twice."""

@@ -654,7 +654,7 @@ class Caller:
             if connection.node_id != self.informants.latest and kind is not CallKind.LOCAL:
                 self.informants.switch_to(connection.node_id)
             return reply
-        if reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False:
+        if _is_no_refusal(reply):
             text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"
             raise KvorumError(text, endpoint=pool.endpoint)
         code = "INTERNAL" if reply.error_code is None else reply.error_code
@@ -701,6 +701,10 @@ def is_plain_success(reply: Any) -> bool:
     if reply.error_code is not None or reply.error or getattr(reply, "success", True) is False:
         return False
     return not getattr(reply, "has_more", False) or getattr(reply, "next_key", b"") is not None
+
+
+def _is_no_refusal(reply: Any) -> bool:
+    return reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False
 
 
 def _as_unknown(problem: KvorumError) -> KvorumError:

@@ -229,14 +229,19 @@ class Watch:
         events = [event for event in reply.events if event.version > self._position]
         self._position = max(reply.resume_version, self._position)
         self._caller.news += bool(events)
-        informant = None if self._connection is None else self._connection.node_id
-        if events and informant != self._caller.informants.latest:
-            self._caller.informants.switch_to(informant)
-        if events and self._connection is not None:
-            self._caller.nodes.topology.changed(self._connection.node_id, self._loop.time())
+        if events:
+            self._note_change()
         if not self._is_polled:
             self._ask()  # the next reply may come while these events are looked at
         return events, self._position
+
+    def _note_change(self) -> None:
+        """Tell the client which node has shown a change."""
+        informant = None if self._connection is None else self._connection.node_id
+        if informant != self._caller.informants.latest:
+            self._caller.informants.switch_to(informant)
+        if self._connection is not None:
+            self._caller.nodes.topology.changed(informant, self._loop.time())
 
     def _ask(self) -> None:
         """Send the next call, if the connection still stands."""

@@ -54,10 +54,12 @@ def _is_counter(number: object) -> bool:
 
 
 def _batches(values: Mapping[Name, bytes]) -> Iterator[list[Name]]:
-    """Parts that each fit into a request."""
+    """Parts that each fit into a request, without the values that are too large for one."""
     batch: list[Name] = []
     size = 0
     for name, value in values.items():
+        if len(value) > VALUE_BYTES_MAX:
+            continue
         if len(batch) == KEYS_MAX or size + len(value) > VALUE_BYTES_MAX:
             yield batch
             batch, size = [], 0
@@ -158,7 +160,6 @@ class MemoryEntries:
         dropped = {name for name, value in values.items() if len(value) > VALUE_BYTES_MAX}
         if dropped:
             await self.remove_many([*dropped])
-            values = {name: value for name, value in values.items() if name not in dropped}
         for batch in _batches(values):
             reply = await self._write("SET", batch, values=[values[name] for name in batch], ttl_ms=_ttl_ms(until))
             dropped.update(batch[position] for position in reply.dropped or ())

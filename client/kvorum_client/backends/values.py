@@ -42,7 +42,7 @@ COMMIT_BYTES: Final = 4_000_000
 COMMIT_VALUES: Final = 250
 """With the longest keys, each named twice, they still fit into a transaction beside `COMMIT_BYTES`."""
 VALUE_BYTES_MAX: Final = 1_000_000_000
-COMPARED_BYTES_MAX: Final = 100_000
+_COMPARED_BYTES_MAX: Final = 100_000
 """To send a larger value back as a commit's condition costs more than to read it again."""
 UPLOAD_TTL_S = 600.0
 UPLOADS_MAX: Final = 3
@@ -143,7 +143,7 @@ class Values:
         return head.body if head else None
 
     def _remember(self, key: Name, head: Head) -> None:
-        self._last_seen = (key, head) if len(head.body) <= COMPARED_BYTES_MAX else None
+        self._last_seen = (key, head) if len(head.body) <= _COMPARED_BYTES_MAX else None
 
     async def exists(self, key: Name) -> bool:
         """Whether there is such a value; its chunks are not fetched."""

@@ -17,6 +17,7 @@ from kvorum.cache.outcomes import Outcomes
 from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import Role
+from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator
@@ -27,12 +28,6 @@ if TYPE_CHECKING:
 
 STALE_S: Final = 0.25
 """A plain read relies on a confirmation that began less than this long ago. The guarantees name this time."""
-
-EPOCH_S_MIN: Final = 1.0
-"""An epoch lasts at least this long. So a client knows that the outcome of a quicker write cannot be forgotten."""
-
-EPOCHS_APART: Final = 2**32
-"""Epochs of different leaderships differ by at least this much, and those of one leadership by less."""
 
 _LEADER_CHANGED: Final = Refusal(ErrorCode.UNAVAILABLE, "the leader has changed, and its cache is empty; retry")
 _NO_TIME: Final = Refusal(ErrorCode.OVERLOADED, "the cache had no time for this request; back off and retry")

@@ -4,8 +4,6 @@ from functools import cache
 
 import pytest
 
-from kvorum.cache import leader
-from kvorum_client._calls import cache as calls
 from kvorum_sim.cache import story
 from kvorum_sim.campaign import SEEDS, Campaign
 from kvorum_sim.probes import OF_CACHE, missing
@@ -96,11 +94,6 @@ def test_campaign_of_the_cache_must_reach_its_situations(unreached):
     campaign.verdicts = [Verdict(seed, "cache", 3, probes=probes) for seed in range(SEEDS)]
 
     assert campaign.problems() == [f"never reached: {probe}" for probe in unreached]
-
-
-def test_client_and_leader_agree_on_epochs():
-    """The client repeats a write in a new epoch only if these two numbers say that this is safe."""
-    assert (calls.EPOCH_S_MIN, calls.EPOCHS_APART) == (leader.EPOCH_S_MIN, leader.EPOCHS_APART)
 
 
 @pytest.mark.parametrize("name", FINDINGS)

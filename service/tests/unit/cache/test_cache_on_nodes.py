@@ -45,6 +45,8 @@ def on_nodes(story):
 
 
 def test_follower_forwards_every_call_and_nothing_reaches_the_log():
+    """Batches beyond one request are split."""
+
     async def story(world, follower, cache):
         written = world.leader().executor.last_commit_version
         values = {(f"key {number}",): bytes(5000) for number in range(300)}
@@ -63,6 +65,7 @@ def test_follower_forwards_every_call_and_nothing_reaches_the_log():
 
 
 def test_increments_of_a_pickled_number_all_count_while_the_follower_paces_them(monkeypatch):
+    """All of them race to replace the pickle with digits."""
     monkeypatch.setattr(forwarding, "UNDER_WAY_MAX", 2)
 
     async def story(_world, follower, cache):
@@ -79,6 +82,8 @@ def test_increments_of_a_pickled_number_all_count_while_the_follower_paces_them(
 
 
 def test_deposed_leader_frees_its_entries():
+    """It needs no request for that."""
+
     async def story(world, _follower, cache):
         leader = world.leader()
         await cache.set_many({(str(number),): b"v" for number in range(200)}, FOREVER)
@@ -93,6 +98,8 @@ def test_deposed_leader_frees_its_entries():
 
 
 def test_leader_of_an_earlier_release_gives_an_error_that_names_the_upgrade():
+    """The follower knows it from the greeting, and sends no frame."""
+
     async def story(world, follower, cache):
         greetings, leader = follower.consensus.contacts.greetings, world.leader().node_id
         greetings[leader] = replace(greetings[leader], has_cache=False, version="0.7.0")
@@ -103,6 +110,8 @@ def test_leader_of_an_earlier_release_gives_an_error_that_names_the_upgrade():
 
 
 def test_limit_of_zero_refuses_the_calls():
+    """The error names the setting."""
+
     async def story(world, _follower, cache):
         world.leader().cache.leader.caches.max_bytes = 0
         with pytest.raises(KvorumError, match=r"cache\.max_bytes"):

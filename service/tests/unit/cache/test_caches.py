@@ -42,6 +42,7 @@ def sizes(node):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_evicts_exactly_the_least_recently_used(seed):
+    """Random calls leave the same entries as in one ordered dict."""
     chance, node, model = Random(seed), Caches(10**9), OrderedDict()
     for _ in range(2000):
         key, action = b"%d" % chance.randrange(120), chance.random()
@@ -61,6 +62,7 @@ def test_evicts_exactly_the_least_recently_used(seed):
 
 
 def test_entry_ends_with_its_ttl_and_an_increment_keeps_it():
+    """An expired key is missing for an increment too."""
     node = Caches(10**6)
     write(node, Kind.SET, b"c", [b"n"], values=[b"7"], ttl_ms=100)
     assert write(node, Kind.INCREMENT, b"c", [b"n"], NOW + 60, delta=-9).numbers == [-2]
@@ -75,6 +77,7 @@ def test_entry_ends_with_its_ttl_and_an_increment_keeps_it():
     ("value", "code"), [(b"1.5", "NOT_A_COUNTER"), (b"1\n", "NOT_A_COUNTER"), (b"%d" % (2**63 - 1), "OVERFLOW")]
 )
 def test_refused_increment_leaves_the_value(value, code):
+    """Only decimal digits within 64 bits are a number."""
     node = Caches(10**6)
     write(node, Kind.SET, b"c", [b"n"], values=[value])
 
@@ -83,6 +86,7 @@ def test_refused_increment_leaves_the_value(value, code):
 
 
 def test_value_beyond_the_budget_is_a_miss_and_evicts_nothing():
+    """The former value of its key is gone."""
     node = Caches(10**6)
     write(node, Kind.SET, b"c", [b"a", b"b"], values=[b"old", b"kept"], max_bytes=2000)
 
@@ -91,6 +95,7 @@ def test_value_beyond_the_budget_is_a_miss_and_evicts_nothing():
 
 
 def test_flood_of_one_cache_leaves_the_others_their_share():
+    """What a small cache does not need is shared by the others."""
     node = Caches(90_000)
     fill(node, b"small", 10)
     fill(node, b"large", 80)
@@ -100,6 +105,7 @@ def test_flood_of_one_cache_leaves_the_others_their_share():
 
 
 def test_idle_cache_has_no_share():
+    """A site may change its prefix with each deploy."""
     node = Caches(90_000)
     fill(node, b"last deploy", 40)
     fill(node, b"this deploy", 90, now=NOW + IDLE_MS + 1)
@@ -108,6 +114,7 @@ def test_idle_cache_has_no_share():
 
 
 def test_one_cache_too_many_stores_nothing_until_another_is_empty():
+    """A new cache takes no place from one that is in use."""
     node = Caches(10**6)
     for number in range(CACHES_MAX):
         fill(node, b"%d" % number, 1)
@@ -119,6 +126,7 @@ def test_one_cache_too_many_stores_nothing_until_another_is_empty():
 
 
 def test_clear_empties_a_subspace_and_not_a_name_that_only_begins_alike():
+    """Names are tuples."""
     node = Caches(10**6)
     names = [pack(("shop",)), pack(("shop", "a")), pack(("shop\0", "a")), pack(("shops", "a"))]
     for name in names:
@@ -129,6 +137,7 @@ def test_clear_empties_a_subspace_and_not_a_name_that_only_begins_alike():
 
 
 def test_cleared_entries_count_until_they_are_freed_and_go_before_live_ones():
+    """So clearing and filling in turn stays within the limit."""
     node = Caches(500_000)
     fill(node, b"a", 400)
     fill(node, b"b", 100)
@@ -141,6 +150,7 @@ def test_cleared_entries_count_until_they_are_freed_and_go_before_live_ones():
 
 
 def test_large_value_makes_its_room_in_steps():
+    """Evicting hundreds of entries at once would stall the loop."""
     node = Caches(300_000)
     fill(node, b"c", 1000, size=300)
     node.write(Request(Kind.SET, b"c", [b"large"], values=[bytes(200_000)]), NOW)
@@ -149,6 +159,7 @@ def test_large_value_makes_its_room_in_steps():
 
 
 def test_sweep_deletes_expired_entries_a_few_at_a_time(monkeypatch):
+    """They count as no evictions."""
     monkeypatch.setattr(caches, "SWEPT_KEYS", 100)
     node = Caches(10**6)
     fill(node, b"ends", 250, ttl_ms=10)
@@ -163,6 +174,7 @@ def test_sweep_deletes_expired_entries_a_few_at_a_time(monkeypatch):
 
 
 def test_cache_of_a_test_with_a_frozen_clock_is_not_swept_by_the_leaders_date():
+    """Its entries end by the date in its requests."""
     node = Caches(10**6)
     write(node, Kind.SET, b"c", [b"k"], values=[b"v"], ttl_ms=10, now_ms=500)
     for _ in range(2):
@@ -172,6 +184,7 @@ def test_cache_of_a_test_with_a_frozen_clock_is_not_swept_by_the_leaders_date():
 
 
 def test_walk_gives_back_the_memory_of_deleted_entries():
+    """A dict does not shrink by itself."""
     table = Table()
     for number in range(10_000):
         table.put(b"%d" % number, b"", NOW)
@@ -183,6 +196,7 @@ def test_walk_gives_back_the_memory_of_deleted_entries():
 
 
 def test_entries_are_no_work_for_the_garbage_collector():
+    """A million tracked objects would stall the loop."""
     table = Table()
     table.put(b"key", b"value", NOW)
 
@@ -190,6 +204,7 @@ def test_entries_are_no_work_for_the_garbage_collector():
 
 
 def test_pages_list_each_live_key_once(monkeypatch):
+    """A page may end inside of a shard."""
     monkeypatch.setattr(cache, "LISTED_BYTES", 10)
     monkeypatch.setattr(cache, "SEARCHED_KEYS", 20)
     node = Caches(10**7)
@@ -207,6 +222,7 @@ def test_pages_list_each_live_key_once(monkeypatch):
 
 
 def test_reply_ends_at_a_megabyte():
+    """The client asks again for the other keys."""
     node = Caches(10**7)
     fill(node, b"c", 3, size=400_000)
 
@@ -222,6 +238,7 @@ def identified(client, number, epoch, abandoned=b""):
 
 
 def test_repeated_write_gets_its_outcome_and_an_earlier_one_is_refused():
+    """So is a write that a later one has named as given up."""
     known = Outcomes(lambda: 5)
     assert known.known(identified(1, 3, epoch=0)) == Reply(new_epoch=5)
     assert known.known(identified(1, 3, epoch=5)) is None
@@ -233,6 +250,7 @@ def test_repeated_write_gets_its_outcome_and_an_earlier_one_is_refused():
 
 
 def test_write_is_not_done_again_once_its_outcome_is_forgotten(monkeypatch):
+    """Its epoch ends together with the memory of it."""
     monkeypatch.setattr(outcomes, "CLIENTS_MAX", 2)
     known, answers = Outcomes(iter(range(1, 9)).__next__), []
     for client in range(6):
@@ -249,6 +267,7 @@ REPLY = Reply([b"v", None, b""], (-1, 2), 3, 4, b"cursor", 5)
 
 
 def test_frames_give_back_what_they_were_given():
+    """Empty and missing values stay apart."""
     assert frames.decode_request(b"".join(frames.encode_request(1, REQUEST))) == (1, REQUEST)
     assert frames.decode_reply(b"".join(frames.encode_reply(2, REPLY))) == (2, REPLY)
     assert frames.decode_reply(b"".join(frames.encode_refusal(3, Refusal("A", "é")))) == (3, Refusal("A", "é"))
@@ -260,6 +279,7 @@ def test_frames_give_back_what_they_were_given():
     ids=["request", "reply"],
 )
 def test_frame_that_is_cut_short_is_refused(parts, decode):
+    """At every length."""
     payload = b"".join(parts)
     for length in range(len(payload)):
         with pytest.raises(RemoteError):

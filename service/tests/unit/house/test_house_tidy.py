@@ -48,6 +48,12 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/celery/_link.py",
         # Topics keeps its tasks, which end with the database; what they raise is logged or raised to the senders.
         "client/kvorum_client/backends/_topics.py",
+        # A cache keeps each sweep in the background until it ends; the next write meets the sweep's errors too.
+        "client/kvorum_client/backends/_sweeper.py",
+        # A simulated history awaits or cancels each of its programs and calls.
+        "service/kvorum_sim/cache/episodes.py",
+        "service/kvorum_sim/cache/programs.py",
+        "service/kvorum_sim/cache/story.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",

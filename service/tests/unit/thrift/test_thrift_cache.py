@@ -61,6 +61,7 @@ SET = {"cache": b"mine/", "type": "SET", "keys": [b"k"], "values": [b"1"]}
     ],
 )
 async def test_bad_write_is_refused_with_its_cause(line, cache, fields, code, words):
+    """Nothing is stored."""
     reply = await line.call("cacheWrite", **SET | fields)
 
     assert (reply.error_code, words in reply.error) == (code, True), reply.error
@@ -68,10 +69,13 @@ async def test_bad_write_is_refused_with_its_cause(line, cache, fields, code, wo
 
 
 async def test_cursor_that_no_reply_gives_is_refused(line):
+    """Its first byte is the number of a shard."""
     assert (await line.call("cacheKeys", cache=b"c", cursor=b"\xff")).error_code == "INVALID_ARGUMENT"
 
 
 async def test_rights_are_those_of_the_caches_name(edge, line):
+    """A clear needs the whole subspace, and a result the right to read."""
+
     async def codes(cache):
         writes = [{"type": "SET"}, {"type": "ADD"}, {"type": "CLEAR", "keys": [], "values": []}]
         found = [await line.call("cacheWrite", **SET | each | {"cache": cache}) for each in writes]
@@ -86,6 +90,7 @@ async def test_rights_are_those_of_the_caches_name(edge, line):
 
 
 async def test_read_waits_for_the_write_before_it(line, cache):
+    """The calls of a connection run one after another."""
     cache.held = []
     read = message("cacheGet", cache=b"mine/", keys=[b"k"])
     line.send(read + message("cacheWrite", **SET) + read + message("cacheWrite", **SET | {"values": [b"2"]}))
@@ -98,6 +103,7 @@ async def test_read_waits_for_the_write_before_it(line, cache):
 
 
 def test_template_equals_the_encoder():
+    """For an empty value, a missing one and a usual one."""
     values = [b"", None, b"value"]
     found = [codec.payload("Found", {"found": each is not None, "value": each}) for each in values]
 
