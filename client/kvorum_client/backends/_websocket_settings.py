@@ -66,7 +66,7 @@ def capacity_of(given: object, *, has_exceptions: bool) -> int:
 
 
 def channel_capacities_of(given: Any) -> dict[Any, int]:
-    """Read ``channel_capacity``."""
+    """Read ``channel_capacity``. A pattern whose value is not set has no effect."""
     if not given:
         return {}
     if not hasattr(given, "items"):
@@ -77,7 +77,8 @@ def channel_capacities_of(given: Any) -> dict[Any, int]:
         if not isinstance(text, str) and not hasattr(text, "match"):
             msg = f"a key of channel_capacity must be text or a regular expression of text, not {type(text).__name__}"
             raise ValueError(msg)
-    return {pattern: _limit("a value of channel_capacity", value, least=0) for pattern, value in given.items()}
+    limits = {pattern: value for pattern, value in given.items() if not is_unset(value)}
+    return {pattern: _limit("a value of channel_capacity", value, least=0) for pattern, value in limits.items()}
 
 
 def expiry_of(given: object) -> float:
