@@ -6,8 +6,9 @@ import math
 import re
 from typing import TYPE_CHECKING, Final
 
+from kvorum.cache.index import HASH_BITS, POSITIONS
 from kvorum.cache.requests import Kind, Reply
-from kvorum.cache.table import SHARDS, Table, deadline_of, size_of, value_of
+from kvorum.cache.table import Pool, Table, size_of
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum_idl._cache import VALUE_BYTES_MAX
 from kvorum_idl.values import COUNTER_LIMIT
@@ -20,11 +21,14 @@ if TYPE_CHECKING:
 REPLY_BYTES: Final = VALUE_BYTES_MAX
 """A reply takes no further value beyond this size."""
 
-SEARCHED_KEYS: Final = 4000
-"""One page of keys takes no further shard after it has looked at so many."""
+SEARCHED_KEYS: Final = 1000
+"""One page of keys takes no further bucket after it has looked at so many keys and buckets."""
 
 LISTED_BYTES: Final = 256 * 1024
-"""The size of the keys in one page."""
+"""One page takes no further bucket after its keys have reached this size."""
+
+CURSOR_BYTES: Final = HASH_BITS // 8
+"""A cursor is a position in the index."""
 
 _DECIMAL: Final = re.compile(rb"-?[0-9]{1,19}")
 _NOT_A_NUMBER: Final = Refusal(ErrorCode.NOT_A_COUNTER, "the value is no whole number in decimal digits")
@@ -35,8 +39,8 @@ _UNCHANGED: Final = Reply()
 class Cache:
     """Its entries, its budget, and what it has counted in this leadership."""
 
-    def __init__(self, max_bytes: int) -> None:
-        self.table = Table()
+    def __init__(self, pool: Pool, max_bytes: int) -> None:
+        self.table = Table(pool)
         self.max_bytes = max_bytes
         self.max_entries = math.inf
         self.used_at = 0.0
@@ -51,12 +55,11 @@ class Cache:
 
     def evict(self, now: float) -> bool:
         """Delete the least recently used entry; returns False if that had expired anyway."""
-        key = self.table.least_recently_used()
-        if self.table.find(key, self.test_date or now) is None:
-            return False
-        self.table.remove(key)
-        self.evictions += 1
-        return True
+        address = self.table.oldest
+        is_live = self.table.deadline_of(address) > (self.test_date or now)
+        self.table.drop(address)
+        self.evictions += is_live
+        return is_live
 
     # --- reads ---
 
@@ -78,28 +81,24 @@ class Cache:
 
     def peek(self, keys: Sequence[bytes], now: float) -> Reply:
         """Which keys exist, and the time that each has left; 0 without a TTL."""
-        records = [self.table.find(key, now) for key in keys]
-        deadlines = [math.inf if record is None else deadline_of(record) for record in records]
+        addresses = [self.table.find(key, now) for key in keys]
+        deadlines = [self.table.deadline_of(address) if address else math.inf for address in addresses]
         return Reply(
-            values=[None if record is None else b"" for record in records],
+            values=[b"" if address else None for address in addresses],
             numbers=[0 if deadline == math.inf else math.ceil(deadline - now) for deadline in deadlines],
         )
 
     def keys(self, prefix: bytes, cursor: bytes, now: float) -> Reply:
-        """A page of keys. A cursor is the number of a shard, then the first key to list of that shard."""
-        first_shard, first_key = (cursor[0], cursor[1:]) if cursor else (0, b"")
+        """A page of keys, and the cursor of the next page."""
+        position = int.from_bytes(cursor)
         listed: list[bytes | None] = []
         searched = size = 0
-        for number in range(first_shard, SHARDS):
-            if searched >= SEARCHED_KEYS:
-                return Reply(listed, cursor=bytes([number]))
-            found, looked_at = self.table.search(number, prefix, now)
-            searched += looked_at
+        while position < POSITIONS:
+            if searched >= SEARCHED_KEYS or size >= LISTED_BYTES:
+                return Reply(listed, cursor=position.to_bytes(CURSOR_BYTES))
+            found, looked_at, position = self.table.search(position, prefix, now)
+            searched += 1 + looked_at
             for key in found:
-                if number == first_shard and key < first_key:
-                    continue
-                if size >= LISTED_BYTES:
-                    return Reply(listed, cursor=bytes([number]) + key)
                 listed.append(key)
                 size += len(key)
         return Reply(listed)
@@ -115,16 +114,17 @@ class Cache:
         if kind == Kind.DELETE:
             return self._delete(request.keys, now)
         (key,) = request.keys
-        record = self.table.find(key, now)
-        if record is None:
+        table = self.table
+        address = table.find(key, now)
+        if not address:
             return self._write_missing(request, deadline)
         if kind == Kind.TOUCH:
-            return self._set([key], [value_of(record)], deadline)
-        if kind == Kind.REPLACE and value_of(record) == request.values[1]:
-            return self._set([key], request.values[:1], deadline_of(record))
+            return self._set([key], [table.value_of(address)], deadline)
+        if kind == Kind.REPLACE and table.value_of(address) == request.values[1]:
+            return self._set([key], request.values[:1], table.deadline_of(address))
         if kind in (Kind.INCREMENT, Kind.INCREMENT_OR_ADD):
-            return self._increment(key, value_of(record), request.delta, deadline_of(record))
-        self.table.use(key, now)  # a lock that others wait for must not be the next entry to go
+            return self._increment(key, table.value_of(address), request.delta, table.deadline_of(address))
+        table.use(key, now)  # a lock that others wait for must not be the next entry to go
         return _UNCHANGED
 
     def _write_missing(self, request: Request, deadline: float) -> Reply | Refusal:
@@ -148,8 +148,9 @@ class Cache:
     def _delete(self, keys: Sequence[bytes], now: float) -> Reply:
         deleted = 0
         for key in keys:
-            if self.table.find(key, now) is not None:
-                self.table.remove(key)
+            address = self.table.find(key, now)
+            if address:
+                self.table.drop(address)
                 deleted += 1
         return Reply(changed=deleted)
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.cache.cache import Cache
 from kvorum.cache.requests import Kind, Reply
-from kvorum.cache.table import Table
+from kvorum.cache.table import Pool, Table
 from kvorum_idl.values import BEHIND_ALL
 
 if TYPE_CHECKING:
@@ -23,13 +23,13 @@ if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
 
 CACHES_MAX: Final = 256
-"""Each cache has series of metrics, and 40 kB that no budget counts. A further one stores nothing."""
+"""Each cache has series of metrics, and up to 10 kB that no budget counts. A further one stores nothing."""
 
 IDLE_MS: Final = 3_600_000
 """A cache that nobody has used for this long has no share, and gives its place to a new cache."""
 
 EVICTIONS_MAX: Final = 128
-"""Of one step: about a millisecond."""
+"""One step evicts or frees so many entries: about half a millisecond."""
 
 SWEPT_KEYS: Final = 500
 """One step of the sweep looks at so many keys for expired entries: a quarter of a millisecond."""
@@ -44,17 +44,17 @@ class Caches:
     def __init__(self, max_bytes: int) -> None:
         self.max_bytes = max_bytes
         self.by_name: dict[bytes, Cache] = {}
+        self._pool = Pool(max_bytes)
         self._discarded: list[Table] = []
         """Tables that were cleared. Freeing them takes steps, and until then their bytes count."""
-        self._sweep: Iterator[tuple[Cache, bytes]] = iter(())
-        self._nothing = Cache(max_bytes=0)
+        self._sweep: Iterator[tuple[Cache, Table, int]] = iter(())
+        self._nothing = Cache(self._pool, max_bytes=0)
         """Stands in for a cache that does not exist: it finds nothing, and drops every value."""
 
     @property
     def size(self) -> int:
         """What all entries count."""
-        live = sum(cache.table.bytes for cache in self.by_name.values())
-        return live + sum(table.bytes for table in self._discarded)
+        return self._pool.bytes
 
     def read(self, request: Request, now: float) -> Reply:
         """Do a request that only reads."""
@@ -82,7 +82,7 @@ class Caches:
         if cache is None:
             if len(self.by_name) >= CACHES_MAX and not self._close_one(now):
                 return self._nothing
-            cache = self.by_name[request.cache] = Cache(self.max_bytes)
+            cache = self.by_name[request.cache] = Cache(self._pool, self.max_bytes)
         cache.max_bytes = min(request.max_bytes or self.max_bytes, self.max_bytes)
         cache.max_entries = request.max_entries or math.inf
         return cache
@@ -104,7 +104,7 @@ class Caches:
     def _discard(self, cache: Cache) -> None:
         if cache.table.entries:
             self._discarded.append(cache.table)
-            cache.table = Table()
+            cache.table = Table(self._pool)
 
     def forget(self) -> None:
         """Forget all caches."""
@@ -119,9 +119,12 @@ class Caches:
         cache = self.by_name.get(name, self._nothing)
         if cache.exceeds_budget:
             return False, self._evict_for_budget(cache, now)
-        excess = self.size - self.max_bytes
+        excess = self._pool.bytes - self.max_bytes
         if excess <= 0:
-            return True, 0
+            if not self._pool.arena.exceeds_limit():
+                return True, 0
+            self._pool.shrink()
+            return not self._pool.arena.exceeds_limit(), 0
         if self._discarded:
             self.free_discarded()
             return False, 0
@@ -154,21 +157,30 @@ class Caches:
         return evicted
 
     def free_discarded(self) -> bool:
-        """Free a part of what was cleared; returns whether more is left."""
-        if self._discarded and not self._discarded[-1].free_a_shard():
+        """Free a part of what was cleared, or memory that holds no entry; returns whether more may be left."""
+        if self._pool.arena.unmap_one():
+            return True
+        if not self._discarded:
+            return False
+        table = self._discarded[-1]
+        for _ in range(min(table.entries, EVICTIONS_MAX)):
+            table.drop(table.oldest)
+        if not table.entries:
             self._discarded.pop()
-        return bool(self._discarded)
+        return True
 
     def sweep(self, now: float) -> None:
         """Look at the next few entries, and delete those that have expired."""
         looked_at = 0
-        for cache, key in islice(self._sweep, SWEPT_KEYS):
-            cache.table.find(key, cache.test_date or now)
+        for cache, table, address in islice(self._sweep, SWEPT_KEYS):
+            if table.deadline_of(address) <= (cache.test_date or now):
+                table.drop(address)
             looked_at += 1
         if looked_at < SWEPT_KEYS:
-            self._sweep = self._all_keys()
+            self._sweep = self._all_entries()
 
-    def _all_keys(self) -> Iterator[tuple[Cache, bytes]]:
+    def _all_entries(self) -> Iterator[tuple[Cache, Table, int]]:
         for cache in [cache for cache in self.by_name.values() if cache.table.entries]:
-            for key in cache.table.walk():
-                yield cache, key
+            table = cache.table
+            for address in table.walk():
+                yield cache, table, address

@@ -1,33 +1,37 @@
 """
 The entries of one cache, in the order of their last use.
 
-A million entries must not stall the loop, so they lie in many small dicts, the *shards*: one dict of that size would
-take 50 ms to grow. A shard holds only bytes, which hides it from the garbage collector. Each shard keeps the order of
-use, and a heap finds the shard with the oldest entry.
+An entry is no Python object, but a record in the node's `Arena`. The words `OLDER` and `NEWER` link the records of a
+table. An address is valid until its entry is written or removed, or until the pool shrinks.
 """
 
 from __future__ import annotations
 
-import heapq
 import struct
-import sys
 from typing import TYPE_CHECKING, Final
+from weakref import WeakValueDictionary
+
+from kvorum.cache.arena import (
+    DEADLINE,
+    HEAD_WORDS,
+    KEY_BYTES,
+    NEWER,
+    OFFSET_BITS,
+    OFFSET_MASK,
+    OLDER,
+    VALUE_BYTES,
+    WORD_BYTES,
+    Arena,
+)
+from kvorum.cache.index import HASH_MASK, Index
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-SHARDS: Final = 128
-"""A shard of a million entries is copied, searched or freed in about a millisecond."""
-
 ENTRY_BYTES: Final = 256
-"""What an entry counts beside its key and its value: its objects, and its share of a shard."""
+"""What an entry counts beside its key and its value: its head, its buckets, and room for garbage."""
 
-SPARSE_BYTES: Final = 200
-"""A dict does not shrink by itself. One that takes this much for each entry is copied."""
-
-_USE: Final = struct.Struct("=Q")
-_HEAD: Final = struct.Struct("=Qd")
-"""A record begins with the number of its last use and its deadline. The value follows."""
+_HEAD: Final = struct.Struct(f"={DEADLINE}qd")
 
 
 def size_of(key: bytes, value: bytes) -> int:
@@ -35,94 +39,176 @@ def size_of(key: bytes, value: bytes) -> int:
     return ENTRY_BYTES + len(key) + len(value)
 
 
-def value_of(record: bytearray) -> bytes:
-    """The value in a record."""
-    return bytes(memoryview(record)[_HEAD.size :])
+class Pool:
+    """What the tables of a node share."""
 
+    def __init__(self, max_bytes: int) -> None:
+        self.arena = Arena(max_bytes)
+        self.bytes = 0
+        """What the entries of all tables count."""
+        self.tables: WeakValueDictionary[int, Table] = WeakValueDictionary()
+        """By the word `OWNER` of their records."""
 
-def deadline_of(record: bytearray) -> float:
-    """When an entry ends, in milliseconds since 1970; infinite if it has no TTL."""
-    deadline: float = _HEAD.unpack_from(record)[1]
-    return deadline
+    def shrink(self) -> None:
+        """Take one step towards the arena's limit."""
+        self.arena.shrink(lambda owner, old, new: self.tables[owner].moved(old, new))
 
 
 class Table:
-    """See the module text. Times are milliseconds since 1970."""
+    """See the module text. Times are milliseconds since 1970. A table must be emptied before it is dropped."""
 
-    def __init__(self) -> None:
+    def __init__(self, pool: Pool) -> None:
         self.entries = 0
         self.bytes = 0
-        self._shards: list[dict[bytes, bytearray]] = [{} for _ in range(SHARDS)]
-        self._uses = 0
-        self._oldest = [(0, number) for number in range(SHARDS)]
-        """A heap of each shard's number, after a use that is no later than the oldest one in that shard."""
+        self.oldest = 0
+        """The address of the entry to evict next."""
+        self._newest = 0
+        self._walked_next = 0
+        self._pool = pool
+        self._segments = pool.arena.segments
+        self._index = Index(pool.arena)
+        self._owner = id(self)
+        pool.tables[self._owner] = self
 
-    def find(self, key: bytes, now: float) -> bytearray | None:
-        """The record of an entry that has not expired."""
-        record = self._shards[hash(key) % SHARDS].get(key)
-        if record is not None and deadline_of(record) <= now:
-            self.remove(key)
-            return None
-        return record
+    # --- by address ---
+
+    def key_of(self, address: int) -> bytes:
+        """The key of an entry."""
+        segment, offset = self._segments[address >> OFFSET_BITS], address & OFFSET_MASK
+        start = (offset + HEAD_WORDS) * WORD_BYTES
+        return segment.data[start : start + segment.words[offset + KEY_BYTES]]
+
+    def value_of(self, address: int) -> bytes:
+        """The value of an entry."""
+        segment, offset = self._segments[address >> OFFSET_BITS], address & OFFSET_MASK
+        start = (offset + HEAD_WORDS) * WORD_BYTES + segment.words[offset + KEY_BYTES]
+        return segment.data[start : start + segment.words[offset + VALUE_BYTES]]
+
+    def deadline_of(self, address: int) -> float:
+        """When an entry ends; infinite if it has no TTL."""
+        return self._segments[address >> OFFSET_BITS].floats[(address & OFFSET_MASK) + DEADLINE]
+
+    def drop(self, address: int) -> None:
+        """Delete an entry."""
+        words, offset = self._segments[address >> OFFSET_BITS].words, address & OFFSET_MASK
+        size = ENTRY_BYTES + words[offset + KEY_BYTES] + words[offset + VALUE_BYTES]
+        self._unlink(address, words[offset + OLDER], words[offset + NEWER])
+        self._index.remove(address)
+        self._pool.arena.free(address)
+        self.entries -= 1
+        self.bytes -= size
+        self._pool.bytes -= size
+
+    def moved(self, old: int, new: int) -> None:
+        """The arena has copied a record, and is about to free the old one."""
+        words, offset = self._segments[new >> OFFSET_BITS].words, new & OFFSET_MASK
+        self._link(words[offset + OLDER], new)
+        self._link(new, words[offset + NEWER])
+        self._index.redirect(old, new)
+        if self._walked_next == old:
+            self._walked_next = new
+
+    # --- by key ---
+
+    def find(self, key: bytes, now: float) -> int:
+        """The address of an entry that has not expired, or 0."""
+        address = self._index.find(key)
+        if address and self.deadline_of(address) <= now:
+            self.drop(address)
+            return 0
+        return address
 
     def use(self, key: bytes, now: float) -> bytes | None:
         """The value of an entry, which becomes the last one to be evicted."""
-        record = self.find(key, now)
-        if record is None:
+        address = self.find(key, now)
+        if not address:
             return None
-        shard = self._shards[hash(key) % SHARDS]
-        del shard[key]
-        shard[key] = record
-        self._uses += 1
-        _USE.pack_into(record, 0, self._uses)
-        return value_of(record)
+        self._make_newest(address)
+        return self.value_of(address)
 
     def put(self, key: bytes, value: bytes, deadline: float) -> None:
-        """Write an entry, as the last one to be evicted."""
-        self.remove(key)
-        self._uses += 1
-        self._shards[hash(key) % SHARDS][key] = bytearray().join((_HEAD.pack(self._uses, deadline), value))
+        """Write an entry, as the last one to be evicted. A value of the same size is overwritten in place."""
+        address = self._index.find(key)
+        if address:
+            segment, offset = self._segments[address >> OFFSET_BITS], address & OFFSET_MASK
+            if segment.words[offset + VALUE_BYTES] == len(value):
+                start = (offset + HEAD_WORDS) * WORD_BYTES + len(key)
+                segment.data[start : start + len(value)] = value
+                segment.floats[offset + DEADLINE] = deadline
+                self._make_newest(address)
+                return
+            self.drop(address)
+        self._append(key, value, deadline)
+
+    def _append(self, key: bytes, value: bytes, deadline: float) -> None:
+        key_bytes, value_bytes = len(key), len(value)
+        length = HEAD_WORDS + (key_bytes + value_bytes + WORD_BYTES - 1) // WORD_BYTES
+        address = self._pool.arena.allocate(length)
+        data = self._segments[address >> OFFSET_BITS].data
+        hashed, older = hash(key) & HASH_MASK, self._newest
+        data.seek((address & OFFSET_MASK) * WORD_BYTES)
+        data.write(_HEAD.pack(length, self._owner, 0, hashed, older, 0, key_bytes, value_bytes, deadline))
+        data.write(key)
+        data.write(value)
+        self._link(older, address)
+        self._newest = address
+        self._index.add(address)
+        size = ENTRY_BYTES + key_bytes + value_bytes
         self.entries += 1
-        self.bytes += size_of(key, value)
+        self.bytes += size
+        self._pool.bytes += size
 
     def remove(self, key: bytes) -> None:
         """Delete an entry, if there is one."""
-        record = self._shards[hash(key) % SHARDS].pop(key, None)
-        if record is not None:
-            self.entries -= 1
-            self.bytes -= ENTRY_BYTES + len(key) + len(record) - _HEAD.size
+        address = self._index.find(key)
+        if address:
+            self.drop(address)
 
-    def least_recently_used(self) -> bytes:
-        """The key of the entry to evict next; there must be one."""
-        while True:
-            bound, number = self._oldest[0]
-            shard = self._shards[number]
-            key = next(iter(shard), None)
-            use = self._uses + 1 if key is None else _USE.unpack_from(shard[key])[0]
-            if key is not None and use == bound:
-                return key
-            heapq.heapreplace(self._oldest, (use, number))
+    # --- the order of use ---
 
-    def search(self, number: int, prefix: bytes, now: float) -> tuple[list[bytes], int]:
-        """The live keys of one shard that begin with a prefix, in order; and how many keys the shard has."""
-        shard = self._shards[number]
-        found = [key for key, record in shard.items() if key.startswith(prefix) and deadline_of(record) > now]
-        return sorted(found), len(shard)
+    def _link(self, older: int, newer: int) -> None:
+        """Make two records neighbours; 0 stands for an end of the list."""
+        if older:
+            self._segments[older >> OFFSET_BITS].words[(older & OFFSET_MASK) + NEWER] = newer
+        else:
+            self.oldest = newer
+        if newer:
+            self._segments[newer >> OFFSET_BITS].words[(newer & OFFSET_MASK) + OLDER] = older
+        else:
+            self._newest = older
 
-    def walk(self) -> Iterator[bytes]:
-        """Every key once, while entries come and go. On its way it gives the memory of sparse shards back."""
-        for number in range(SHARDS):
-            shard = self._shards[number]
-            if sys.getsizeof(shard) > SPARSE_BYTES * (len(shard) + 2):
-                self._shards[number] = dict(shard.items())
-            yield from list(shard)
+    def _unlink(self, address: int, older: int, newer: int) -> None:
+        self._link(older, newer)
+        if self._walked_next == address:
+            self._walked_next = newer
 
-    def free_a_shard(self) -> bool:
-        """Take a table apart that is no longer used; returns whether something is left."""
-        for number, shard in enumerate(self._shards):
-            if shard:
-                self._shards[number] = {}
-                self.bytes -= self.bytes * len(shard) // self.entries
-                self.entries -= len(shard)
-                break
-        return self.entries > 0
+    def _make_newest(self, address: int) -> None:
+        if address == self._newest:
+            return
+        words, offset = self._segments[address >> OFFSET_BITS].words, address & OFFSET_MASK
+        self._unlink(address, words[offset + OLDER], words[offset + NEWER])
+        self._link(self._newest, address)
+        words[offset + NEWER] = 0
+        self._newest = address
+
+    # --- all entries ---
+
+    def search(self, position: int, prefix: bytes, now: float) -> tuple[list[bytes], int, int]:
+        """The live keys with a prefix in the bucket at a position; how many keys it looked at; the next position."""
+        addresses, following = self._index.scan(position)
+        found = []
+        for address in addresses:
+            key = self.key_of(address)
+            if key.startswith(prefix) and self.deadline_of(address) > now:
+                found.append(key)
+        return found, len(addresses), following
+
+    def walk(self) -> Iterator[int]:
+        """The address of each entry that is not used meanwhile, and of some others. One walk runs at a time."""
+        self._walked_next = self.oldest
+        for _ in range(self.entries):
+            address = self._walked_next
+            if not address:
+                return
+            self._walked_next = self._segments[address >> OFFSET_BITS].words[(address & OFFSET_MASK) + NEWER]
+            yield address

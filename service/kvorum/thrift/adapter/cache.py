@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cache import requests
+from kvorum.cache.cache import CURSOR_BYTES
 from kvorum.cache.requests import IDENTITY_BYTES, Kind
-from kvorum.cache.table import SHARDS
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import KEY_TTL_MS_MAX
 from kvorum.core.operations import DEFAULT_FAMILY, Consistency
@@ -119,8 +119,8 @@ class CacheKeysCall(CacheCall, method="cacheKeys"):
     def handle(self, request: Request) -> None:
         """Judge and ask."""
         prefix, cursor = request.prefix or b"", request.cursor or b""
-        self.checked_keys([prefix, cursor[1:]])
-        if cursor and cursor[0] >= SHARDS:
+        self.checked_keys([prefix])
+        if cursor and len(cursor) != CURSOR_BYTES:
             refuse(ErrorCode.INVALID_ARGUMENT, "cursor: give that of the last reply, or none")
         self.ask_to_read(Kind.KEYS, [prefix, cursor], request)
 
