@@ -10,6 +10,7 @@ from kvorum_client._base import log_thread
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
+from kvorum_client._calls.cache_templates import requests_of
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio import isolation
@@ -36,6 +37,7 @@ __all__ = [
     "outlasted",
     "parse_again",
     "pass_on",
+    "requests_of",
     "transaction_beside",
     "writes_in",
 ]

@@ -48,9 +48,11 @@ def may_be_patched() -> bool:
 
 
 def patched_wall_ms() -> int | None:
-    """`wall` in milliseconds if a test may have patched it; None if it is the machine's."""
-    if type(time.time) is BuiltinFunctionType and "time_machine" not in sys.modules:
-        return None
+    """`wall` in milliseconds if a test has patched it; None if it is the machine's."""
+    if type(time.time) is BuiltinFunctionType:
+        is_real = "time_machine" not in sys.modules or machine_ns() <= time.time_ns() <= machine_ns()
+        if is_real:
+            return None
     return max(1, round(time.time() * 1000))
 
 

@@ -60,6 +60,7 @@ def test_django_understands_text(caplog):
         ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'; it counts as 300"),
         ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'; it counts as True"),
         ({"MAX_BYTES": 1000}, "move it into OPTIONS"),
+        ({"OPTION": {"IN_MEMORY": True}}, "write OPTIONS"),
         ({"REVERSE_KEY_FUNCTION": "nowhere.reverse"}, "REVERSE_KEY_FUNCTION has no effect"),
     ],
 )

@@ -66,6 +66,16 @@ def test_each_prefix_has_its_budget_and_clear_empties_all():
         assert [cache.keys("*") for cache in (small, other, elsewhere)] == [[], [], ["a", "b"]]
 
 
+def test_clear_of_a_durable_cache_empties_the_memory_cache_at_its_location():
+    """As two caches in one database of Redis do."""
+    durable = {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": "memory:"}
+    with in_memory(), override_settings(CACHES={"default": durable, "pages": durable | OPTIONS}):
+        caches["pages"].set("page", "old")
+        caches["default"].clear()
+
+        assert caches["pages"].get("page") is None
+
+
 def test_value_above_the_limit_deletes_the_former_one(caplog):
     """The other values of the call are stored, and a warning names the limit."""
     with in_memory():
@@ -77,7 +87,15 @@ def test_value_above_the_limit_deletes_the_former_one(caplog):
         assert "more than 1048576 bytes" in caplog.text
 
 
-def test_option_that_is_no_flag_is_refused():
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"IN_MEMORY": "leader"}, "IN_MEMORY must be True or False"),
+        ({"in_memory": True}, "write IN_MEMORY instead"),
+        ({"TIMEOUT": 60}, "TIMEOUT stands beside LOCATION"),
+    ],
+)
+def test_mistyped_option_is_refused_with_what_to_write(options, words):
     """At start-up."""
-    with pytest.raises(ImproperlyConfigured, match="IN_MEMORY must be True or False"):
-        KvorumCache("memory:", {"OPTIONS": {"IN_MEMORY": "leader"}})
+    with pytest.raises(ImproperlyConfigured, match=words):
+        KvorumCache("memory:", {"OPTIONS": options})

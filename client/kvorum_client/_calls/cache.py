@@ -13,6 +13,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here, on_loop, the_loop
+from kvorum_client._calls.cache_templates import Get, Set
 from kvorum_client._calls.sessions import Sessions
 from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
 from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
@@ -20,10 +21,14 @@ from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum_client._calls.calls import Caller
+    from kvorum_client._calls.cache_templates import Requests
+    from kvorum_client._calls.direct import DirectCaller
 
 EPOCHS_MAX: Final = 5
 """How many leaders one write may meet."""
+
+QUICK_BYTES_MAX: Final = 256 * 1024
+"""A larger value is left to the event loop, which knows how long to wait for an upload."""
 
 _COUNTED_ONCE: Final = frozenset({"ADD", "REPLACE", "INCREMENT", "INCREMENT_OR_ADD"})
 """The types of writes whose result is wrong if they are done twice."""
@@ -35,7 +40,7 @@ _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvo
 class CacheCalls:
     """Those of one client."""
 
-    def __init__(self, caller: Caller, consistency: str | None, new_client_id: Callable[[], bytes]) -> None:
+    def __init__(self, caller: DirectCaller, consistency: str | None, new_client_id: Callable[[], bytes]) -> None:
         self._caller = caller
         self._is_strict = (consistency or "").lower() in _STRICT_LEVELS
         self._lanes = Sessions(new_client_id)
@@ -46,6 +51,30 @@ class CacheCalls:
         """How many writes are under way on the event loop."""
         self._confirmed_switches = -1
         """The caller's `Informants.switches` before the latest read that a quorum has confirmed."""
+
+    def try_get(self, requests: Requests, key: bytes) -> tuple[Any, ...]:
+        """Read one key in a blocking caller's thread: its value or None, in a tuple. An empty one asks for `read`."""
+        informants = self._caller.informants
+        switches = informants.switches
+        if self._is_strict or switches != self._confirmed_switches:
+            return ()
+        found = self._caller.try_here(Get, requests.get(key))
+        return found if informants.switches == switches else ()  # another thread may have led this call elsewhere
+
+    def try_set(self, requests: Requests, key: bytes, value: bytes, ttl_ms: int | None) -> tuple[Any, ...]:
+        """The same for a write: the number of evictions, in a tuple. An empty one asks for `write`."""
+        if self._abandoned or not self._epoch or len(value) > QUICK_BYTES_MAX:
+            return ()
+        lane, request_id = self._lanes.borrow()
+        result: tuple[Any, ...] = ()
+        try:
+            body = requests.set(key, value, ttl_ms, self._epoch, (lane.client_id, request_id))
+            result = self._caller.try_here(Set, body)
+        finally:
+            if not result:
+                self._abandon(lane.client_id, request_id)
+            self._lanes.give_back(lane)
+        return result
 
     async def read(self, method: str, fields: dict[str, object]) -> Any:
         """Make a call of cacheGet or cacheKeys."""

@@ -7,16 +7,19 @@ Only a plain success ends there. Everything else goes on in `Caller`, with the s
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
+import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here
+from kvorum_client._base.retry import Deadline
 from kvorum_client._calls._writers import for_this_thread
 from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
-from kvorum_client.errors import OutcomeUnknownError, OverloadedError
+from kvorum_client.errors import KvorumError, OutcomeUnknownError, OverloadedError
 from kvorum_idl._clock import monotonic
 from kvorum_idl.methods import CallKind
 
@@ -24,12 +27,16 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from kvorum_client._base.inline import Host
+    from kvorum_client._calls.cache_templates import Template
     from kvorum_client._calls.sessions import Lane
     from kvorum_client._connections.line import Line
     from kvorum_client._connections.pool import NodePool
 
 _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 _AT_LEADER: Final = (CallKind.WRITE, CallKind.CACHE)
+
+_LATE_PAUSE_S: Final = 1.0
+"""After a late reply, `DirectCaller.try_here` sends nothing for so long: a busy node must not get each call twice."""
 
 
 class DirectCaller(Caller):
@@ -42,6 +49,8 @@ class DirectCaller(Caller):
         """Makes the requests of finalizers that have interrupted the loop, on another one."""
         self.holds_up_node: Callable[[], bool] | None = None
         """Tells whether the node runs in this process and cannot answer while the calling thread waits."""
+        self._process = os.getpid()  # servers written in C fork without telling Python
+        self._tries_again_at = -math.inf
         if self.sessions is not None:  # without them no line is lent
             self._borrow = self.sessions.borrow
             self._give_back = self.sessions.give_back
@@ -145,6 +154,49 @@ class DirectCaller(Caller):
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
+
+    def try_here(self, template: type[Template], body: bytes) -> tuple[Any, ...]:
+        """
+        Send a prepared call of the cache from this thread, to the node that has answered last.
+
+        Gives its result, or else an empty tuple. The node may then have done the call all the same, or do it later.
+        """
+        now = monotonic()
+        pool = self.nodes.ready(now, prefer_leader=True) if now >= self._tries_again_at else None
+        if pool is None or self._process != os.getpid() or (line := pool.lines.take()) is None:
+            return ()
+        held = [line]
+        try:
+            return self._try_on_line(template, body, pool, held, now)
+        except BaseException:
+            for each in held:
+                each.drop()
+            raise
+
+    def _try_on_line(
+        self, template: type[Template], body: bytes, pool: NodePool, held: list[Line], now: float
+    ) -> tuple[Any, ...]:
+        (line,) = held
+        connection, result = line.connection, ()
+        if connection.node_id == self.informants.latest and connection.is_known() and line.is_quiet():
+            sequence = connection.next_sequence()
+            result = line.exchange(template, sequence, b"".join((template.head, sequence.to_bytes(4), body)))
+            if result is None:
+                self._tries_again_at = now + _LATE_PAUSE_S
+                sent = Sent(pool, line, sequence, now, self.settings.attempt_timeout_s)
+                asyncio.run_coroutine_threadsafe(self._await_late_reply(sent, template.name), line.loop)
+                held.clear()
+                return ()
+            connection.heard_at = answered = monotonic()
+            pool.address.answered(now, answered, read=False)
+        held.clear()
+        pool.lines.give_back(line)
+        return result
+
+    async def _await_late_reply(self, sent: Sent, name: str) -> None:
+        """Nobody needs the reply, but the connection can go on after it."""
+        with contextlib.suppress(KvorumError):
+            await self._finish(sent, *self._methods[name], Deadline(sent.budget))
 
     def _refusal(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Exception:
         """The error for a finalizer in a thread of the node. A write is made all the same, but no lease taken."""

@@ -14,7 +14,7 @@ import select
 import socket
 import ssl
 import weakref
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client._base import times
 from kvorum_client._base.interrupts import pass_on
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client._connections.connection import Connection
-    from kvorum_client._connections.wire import Method
 
 PATIENCE_S: Final = times.USUAL_REPLY_S
 """How long a thread waits for a reply before the loop does; a node that hangs is noticed this much later."""
@@ -40,6 +39,18 @@ SEND_S: Final = times.QUESTION_S
 
 _READ_BYTES: Final = 64 * 1024
 _NO_SIGNAL: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
+
+
+class ReplyReader(Protocol):
+    """What a line needs of a `wire.Method`."""
+
+    def take(self, data: bytes, sequence: int, /) -> Any:
+        """The reply if these bytes are exactly that, in its usual form; else None."""
+        ...
+
+    def decode(self, message: bytes, sequence: int, /) -> Any:
+        """The reply in one whole message."""
+        ...
 
 
 class Line:
@@ -76,7 +87,7 @@ class Line:
         """False if the node has hung up, or sent something, while nobody listened."""
         return not self._poll(0)
 
-    def exchange(self, method: Method, sequence: int, request: bytes) -> Any:
+    def exchange(self, method: ReplyReader, sequence: int, request: bytes) -> Any:
         """Send a request; gives its reply, or None if that is not there in time, or anything else is."""
         self.received = b""
         until, left_s = monotonic() + PATIENCE_S, PATIENCE_S

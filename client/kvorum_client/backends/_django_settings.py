@@ -26,6 +26,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS", "IN_MEMORY")
+_BESIDE_LOCATION: Final = ("TIMEOUT", "KEY_PREFIX", "VERSION", "KEY_FUNCTION")
 _DEFAULT_TIMEOUT_S: Final[float] = 300
 _DEFAULT_MAX_ENTRIES: Final = 300
 
@@ -54,13 +55,27 @@ def options_of(params: Mapping[str, Any]) -> dict[str, Any]:
     """The options without empty ones, which a site may take from variables that are not set."""
     options = {name: value for name, value in params.get("OPTIONS", {}).items() if value != ""}
     if unknown := sorted(options.keys() - _OPTIONS):
+        _refuse_misplaced(unknown)
         msg = f"remove {', '.join(unknown)} from the cache's OPTIONS: kvorum takes only {', '.join(_OPTIONS)}. "
         msg += "Timeouts and logins are part of LOCATION, as in ?timeout=2&token_file=/path"
         raise ImproperlyConfigured(msg)
     for name in _OPTIONS:
         if name in params:
             warn_once(f"the cache's {name} has no effect beside LOCATION: move it into OPTIONS")
+    if "OPTION" in params:
+        warn_once("the cache's OPTION has no effect: write OPTIONS")
     return options
+
+
+def _refuse_misplaced(unknown: list[str]) -> None:
+    """To remove such an option would lose its meaning."""
+    for name in unknown:
+        if name.upper() in _OPTIONS:
+            msg = f"write {name.upper()} instead of {name} in the cache's OPTIONS"
+            raise ImproperlyConfigured(msg)
+        if name.upper() in _BESIDE_LOCATION:
+            msg = f"move {name} out of the cache's OPTIONS: {name.upper()} stands beside LOCATION"
+            raise ImproperlyConfigured(msg)
 
 
 def limits_of(params: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[float, float]:
@@ -80,6 +95,13 @@ def is_in_memory(options: Mapping[str, Any]) -> bool:
         return flag("IN_MEMORY", options.get("IN_MEMORY"))
     except ValueError as problem:
         raise ImproperlyConfigured(problem) from None
+
+
+def has_memory_cache_at(url: str | None) -> bool:
+    """Whether one of the site's caches at this URL has ``IN_MEMORY``. Nodes before 0.8.0 must not be asked for one."""
+    caches = settings.CACHES.values() if settings.configured else ()
+    here = [cache for cache in caches if (cache.get("LOCATION") or None) == url]
+    return any(is_in_memory(cache.get("OPTIONS") or {}) for cache in here)
 
 
 def _max_entries(given: Any) -> int | None:

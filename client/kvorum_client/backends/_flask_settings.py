@@ -20,7 +20,8 @@ _OPTIONS: Final = ("default_timeout", "ignore_delete_many_errors")
 def check(url: object, options: Mapping[str, Any]) -> None:
     """Refuse a malformed URL, and Redis's options. KVORUM_URL is read by the first call."""
     if unknown := ", ".join(sorted(options.keys() - _OPTIONS)):
-        msg = f"remove {unknown} from CACHE_OPTIONS: timeouts and logins are part of the URL, as in ?timeout=2"
+        msg = f"remove {unknown} from CACHE_OPTIONS: timeouts and logins are part of the URL, as in ?timeout=2. "
+        msg += "kvorum takes in_memory, max_bytes and threshold there"
         raise TypeError(msg)
     if not isinstance(url, str | Database | AsyncDatabase | None):
         msg = f"CACHE_KVORUM_URL must be one URL, such as 'kvorum://host1,host2/app', not {hide_secrets(url)}"
@@ -39,11 +40,19 @@ def check_leftovers(config: Mapping[str, Any], *, is_url_given: bool) -> None:
     if not has_url and (config.get("CACHE_REDIS_URL") or config.get("CACHE_REDIS_HOST")):
         msg = "kvorum does not read the settings CACHE_REDIS_...: set CACHE_KVORUM_URL, as in kvorum://host/app"
         raise ValueError(msg)
+    _warn_of_misplaced(config)
     leftovers = sorted(name for name, value in config.items() if value and str(name).startswith("CACHE_REDIS_"))
     if leftovers:
         msg = f"kvorum's cache does not read {', '.join(leftovers)}. If the number of Redis's database kept caches "
         msg += "apart, give each cache its own CACHE_KEY_PREFIX. The address and the login are part of CACHE_KVORUM_URL"
         warn_once(msg)
+
+
+def _warn_of_misplaced(config: Mapping[str, Any]) -> None:
+    for option in ("in_memory", "max_bytes"):
+        for name in (f"CACHE_{option.upper()}", f"CACHE_KVORUM_{option.upper()}"):
+            if name in config:
+                warn_once(f"kvorum's cache does not read {name}: put {option!r} into CACHE_OPTIONS")
 
 
 def limits_of(threshold: object, max_bytes: object) -> tuple[float, float]:

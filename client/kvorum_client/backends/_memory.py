@@ -13,7 +13,7 @@ import re
 import weakref
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import cache_calls
+from kvorum_client._toolkit import cache_calls, requests_of
 from kvorum_client.backends._entries import CacheStats
 from kvorum_client.errors import KvorumError
 from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
@@ -84,11 +84,34 @@ class MemoryEntries:
         self._name = db.space.prefix if scope is None else db.space.pack((scope,))
         max_entries, max_bytes = (None if limit >= COUNTER_LIMIT else int(limit) for limit in limits)
         self._budget = {"max_entries": max_entries, "max_bytes": max_bytes}
+        self._requests = requests_of(self._name, max_bytes, max_entries)
         self.stats = _stats.setdefault(db.client, {}).setdefault(self._name, CacheStats())
 
     def is_of(self, db: AsyncDatabase, scope: str | None) -> bool:
         """Whether it was made with these arguments."""
         return self.db is db and self._scope == scope
+
+    # --- the usual calls of a blocking caller, without a coroutine ----------------------------------------------------
+
+    def try_get(self, name: Name) -> tuple[bytes | None, ...]:
+        """The value or None, in a tuple. An empty tuple asks for `get_many`."""
+        found = () if patched_wall_ms() else cache_calls(self.db.client).try_get(self._requests, _key(name))
+        if not found:
+            return ()
+        if found[0] is None:
+            self.stats.misses += 1
+            return found
+        self.stats.hits += 1
+        return (self._in_own_form(found[0]),)
+
+    def try_set(self, name: Name, value: bytes, until: float) -> bool:
+        """Write a value. False asks for `set_many`."""
+        if patched_wall_ms() or until <= wall():
+            return False
+        evicted = cache_calls(self.db.client).try_set(self._requests, _key(name), value, _ttl_ms(until))
+        if evicted:
+            self.stats.evictions += evicted[0]
+        return bool(evicted)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -102,11 +125,7 @@ class MemoryEntries:
         while len(values) < len(names):
             keys = [*map(_key, names[len(values) : len(values) + KEYS_MAX])]
             reply = await self._read("cacheGet", keys=keys)
-            for found in reply.results:
-                value = found.value
-                if value is not None and _DIGITS.fullmatch(value):
-                    value = self._codec.dumps(int(value))
-                values.append(value)
+            values += [self._in_own_form(found.value) if found.found else None for found in reply.results]
         misses = values.count(None)
         self.stats.misses += misses
         self.stats.hits += len(values) - misses
@@ -231,6 +250,10 @@ class MemoryEntries:
             reply = await self._write("REPLACE", [name], values=[self._encoded(total), found.value])
         self._count_dropped(len(reply.dropped or ()))
         return bool(reply.changed or reply.dropped), total
+
+    def _in_own_form(self, value: bytes) -> bytes:
+        own: bytes = self._codec.dumps(int(value)) if _DIGITS.fullmatch(value) else value
+        return own
 
     def _encoded(self, number: Any) -> bytes:
         return b"%d" % number if _is_counter(number) else self._codec.dumps(number)

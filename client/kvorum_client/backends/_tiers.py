@@ -38,6 +38,14 @@ class Tiers:
     def _tier_of(self, name: Name) -> Entries | MemoryEntries:
         return self._durable() if isinstance(name, SessionName) else self.memory
 
+    def try_get(self, name: Name) -> tuple[bytes | None, ...]:
+        """See `MemoryEntries.try_get`."""
+        return () if isinstance(name, SessionName) else self.memory.try_get(name)
+
+    def try_set(self, name: Name, value: bytes, until: float) -> bool:
+        """See `MemoryEntries.try_set`."""
+        return not isinstance(name, SessionName) and self.memory.try_set(name, value, until)
+
     async def get_many(self, names: Sequence[Name]) -> list[bytes | None]:
         """The values; None for each that is missing."""
         if len(names) == 1:

@@ -50,13 +50,18 @@ class Cache:
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return the value of a key, or ``default``."""
-        (found,) = self._connection.run(self._entries.get_many([(fitting(key),)]))
+        entries, name = self._entries, (fitting(key),)
+        answered = entries.try_get(name) if isinstance(entries, MemoryEntries) else ()
+        found = answered[0] if answered else self._connection.run(entries.get_many([name]))[0]
         return default if found is None else pickle.loads(found)  # noqa: S301 - docs/python/cache.md says whom that trusts
 
     def set(self, key: str, value: Any, *, ttl: Seconds | None = None) -> bool:
         """Write a key. Returns False if the write was dropped; the key is then missing."""
         until = math.inf if ttl is None else wall() + ttl_of(ttl)
-        return not self._connection.run(self._entries.set_many({(fitting(key),): pickle.dumps(value, 5)}, until))
+        entries, name, pickled = self._entries, (fitting(key),), pickle.dumps(value, 5)
+        if isinstance(entries, MemoryEntries) and entries.try_set(name, pickled, until):
+            return True
+        return not self._connection.run(entries.set_many({name: pickled}, until))
 
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""

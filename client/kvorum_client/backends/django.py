@@ -18,7 +18,7 @@ import re
 import threading
 from functools import cached_property, partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvorum_client.backends import _django_settings, _patterns
 from kvorum_client.backends._django_requests import run_in_request
@@ -37,7 +37,7 @@ from kvorum_idl._clock import wall
 
 with extra("django"):
     from asgiref.sync import sync_to_async
-    from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache, default_key_func
+    from django.core.cache.backends.base import DEFAULT_TIMEOUT, MEMCACHE_MAX_KEY_LENGTH, BaseCache, default_key_func
     from django.core.signals import setting_changed
 
 if TYPE_CHECKING:
@@ -138,6 +138,12 @@ class KvorumCache(BaseCache):
         name = (fitting(self.make_and_validate_key(key, version=version)),)
         return SessionName(name) if self._is_in_memory and _SESSION.match(str(key)) else name
 
+    def validate_key(self, key: Any) -> None:
+        """Warn of a key that Memcached would refuse, as all of Django's caches do."""
+        is_usual = type(key) is str and len(key) <= MEMCACHE_MAX_KEY_LENGTH and key.isprintable() and " " not in key
+        if not is_usual:
+            super().validate_key(key)
+
     def _until(self, timeout: Any) -> float:
         if timeout is not None and timeout is not DEFAULT_TIMEOUT:
             timeout = seconds("timeout", timeout)
@@ -146,8 +152,10 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """The value of a key, or ``default``."""
+        entries, name = self._entries, self._key(key, version)
+        answered = entries.try_get(name) if isinstance(entries, Tiers) else ()
         missing: list[bytes | None] = [None]
-        (found,) = self._run(self._entries.get_many([self._key(key, version)]), missing)
+        found = answered[0] if answered else self._run(entries.get_many([name]), missing)[0]
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
@@ -167,7 +175,13 @@ class KvorumCache(BaseCache):
         """Write a key. With ``nx`` this is `add`, and returns what that does."""
         if nx:
             return self.add(key, value, timeout, version)
-        self.set_many({key: value}, timeout, version)
+        if not self._is_in_memory:
+            self.set_many({key: value}, timeout, version)
+            return None
+        entries, name = cast("Tiers", self._entries), self._key(key, version)
+        pickled, until = _pickled(value), self._until(timeout)
+        if not entries.try_set(name, pickled, until):
+            self._run(entries.set_many({name: pickled}, until), {name})
         return None
 
     def set_many(
@@ -220,6 +234,9 @@ class KvorumCache(BaseCache):
     def clear(self) -> None:
         """Delete the keys of all caches at this URL, and nothing else: `SessionStore` keeps its sessions."""
         self._run(self._entries.clear(), None)
+        if not self._is_in_memory and _django_settings.has_memory_cache_at(self._url):
+            db = self._connection.values("django-cache").db
+            self._run(MemoryEntries(db, None, self._limits, _CODEC).clear(), None)
 
     def stats(self) -> CacheStats:
         """Return what this process has counted, without a request."""

@@ -7,7 +7,7 @@ import dataclasses
 import math
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvorum_client.backends import _flask_settings
 from kvorum_client.backends._entries import CacheStats, Entries
@@ -115,12 +115,17 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any) -> Any:
         """Return the value of a key, or None."""
-        return self.get_many(key)[0]
+        entries = self._entries
+        answered = entries.try_get(_name(key)) if isinstance(entries, Tiers) else ()
+        return self._loaded(answered[0]) if answered else self.get_many(key)[0]
+
+    def _loaded(self, value: bytes | None) -> Any:
+        return self.serializer.loads(value) if value else None  # empty: it could not be pickled
 
     def get_many(self, *keys: Any) -> list[Any]:
         """Return the values of keys, from one snapshot."""
         found = self._run(self._entries.get_many([_name(key) for key in keys]))
-        return [self.serializer.loads(value) if value else None for value in found]  # empty: it could not be pickled
+        return [self._loaded(value) for value in found]
 
     def has(self, key: Any) -> bool:
         """Return whether a key exists."""
@@ -128,7 +133,11 @@ class KvorumCache(BaseCache):
 
     def set(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Write a key. Returns False if the write was dropped."""
-        return bool(self.set_many({key: value}, timeout))
+        if not self._is_in_memory:
+            return bool(self.set_many({key: value}, timeout))
+        entries, name = cast("Tiers", self._entries), _name(key)
+        pickled, until = self.serializer.dumps(value) or b"", self._until(timeout)
+        return entries.try_set(name, pickled, until) or not self._run(entries.set_many({name: pickled}, until))
 
     def set_many(self, mapping: dict[Any, Any], timeout: Any = None) -> list[Any]:
         """Write keys, and return those that were not dropped."""

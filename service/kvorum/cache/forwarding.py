@@ -7,6 +7,7 @@ answer is late or the leader changes, the client is told, and asks again.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -22,7 +23,11 @@ if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
 
 UNDER_WAY_MAX: Final = 16
-"""Each request and each reply may have a megabyte."""
+
+LARGE_BYTES: Final = 256 * 1024
+LARGE_UNDER_WAY_MAX: Final = 3
+LARGE_S: Final = 1.0
+"""Each request and each reply may have a megabyte. For so long after a large one, fewer are under way."""
 
 ANSWER_S: Final = 2.0
 """A request without an answer for this long was lost with its link."""
@@ -55,6 +60,7 @@ class Forwarder:
         self._queue: deque[_Queued] = deque()
         """Bounded, because each connection has one request under way."""
         self._sent: dict[int, _Sent] = {}
+        self._large_until = -math.inf
 
     def forward(self, request: Request, pending: Pending, deadline: float) -> None:
         """Pass a request to the leader when it is its turn."""
@@ -62,10 +68,17 @@ class Forwarder:
         self._send_queued()
 
     def _send_queued(self) -> None:
-        while self._queue and len(self._sent) < UNDER_WAY_MAX:
+        while self._queue and len(self._sent) < self._window():
             queued = self._queue.popleft()
             if (refusal := self._send_one(queued)) is not None:
                 queued.pending.refused(refusal)
+
+    def _window(self) -> int:
+        return LARGE_UNDER_WAY_MAX if self._clock() < self._large_until else UNDER_WAY_MAX
+
+    def _note_size(self, size: int) -> None:
+        if size >= LARGE_BYTES:
+            self._large_until = self._clock() + LARGE_S
 
     def _send_one(self, queued: _Queued) -> Refusal | None:
         leader, now = self._standing.leader, self._clock()
@@ -76,6 +89,7 @@ class Forwarder:
             text = f"the leader runs kvorum {greeting.version}, which has no memory cache: upgrade all nodes to 0.8.0"
             return Refusal(ErrorCode.UNSUPPORTED, text)
         number = next(self._numbers)
+        self._note_size(sum(map(len, queued.request.values)))
         if leader is None or not self._send(leader, CACHE, frames.encode_request(number, queued.request)):
             return self._standing.unavailable("the cache is in the leader's memory, and this node does not reach it")
         self._sent[number] = _Sent(leader, queued.pending, min(queued.deadline, now + ANSWER_S))
@@ -84,6 +98,7 @@ class Forwarder:
     def reply_received(self, _: NodeId, payload: bytes) -> None:
         """The leader has answered."""
         number, outcome = frames.decode_reply(payload)
+        self._note_size(len(payload))
         sent = self._sent.pop(number, None)
         if sent is None:
             return

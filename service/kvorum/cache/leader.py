@@ -14,20 +14,26 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.cache.caches import Caches
 from kvorum.cache.outcomes import Outcomes
-from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
+from kvorum.cache.requests import FIRST_WRITE, Kind, Reply, Request
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import Role
 from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator
+    from collections.abc import Callable, Generator, Iterator, Sequence
 
-    from kvorum.cache.requests import Pending, Request
+    from kvorum.cache.requests import Pending
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
 
 STALE_S: Final = 0.25
 """A plain read relies on a confirmation that began less than this long ago. The guarantees name this time."""
+
+LARGE_BYTES: Final = 64 * 1024
+"""Many replies of this size in one turn would stall the loop."""
+
+PACED_S: Final = 1.0
+"""For so long after a large reply, reads of one key take turns too."""
 
 _LEADER_CHANGED: Final = Refusal(ErrorCode.UNAVAILABLE, "the leader has changed, and its cache is empty; retry")
 _NO_TIME: Final = Refusal(ErrorCode.OVERLOADED, "the cache had no time for this request; back off and retry")
@@ -52,6 +58,7 @@ class Leader:
         self._outcomes = Outcomes(self._new_epoch, self._epoch_may_end)
         self._confirmed_at = -math.inf
         """When the latest round began that has confirmed this leadership."""
+        self._paced_until = -math.inf
         self._is_freeing = False
 
     def _new_epoch(self) -> int:
@@ -101,35 +108,48 @@ class Leader:
 
     # --- requests ---
 
+    def get_at_once(self, name: bytes, key: bytes) -> Sequence[bytes | None] | None:
+        """The value for a plain read of one key, in a list; None if the read needs more than a look."""
+        standing, now = self._standing, self._clock()
+        if standing.is_leader and standing.term == self._term and self._is_fresh(now) and now >= self._paced_until:
+            return self._look_up(Request(Kind.GET, name, (key,))).values
+        return None
+
+    def _is_fresh(self, now: float) -> bool:
+        return now - self._confirmed_at < STALE_S
+
     def serve(self, request: Request, pending: Pending, deadline: float) -> None:
         """Take a request, while `leads` is true."""
         if request.kind >= FIRST_WRITE:
             self._run(self._write(request, pending, deadline, self._term), request)
-        elif request.is_strict or self._clock() - self._confirmed_at >= STALE_S:
+        elif request.is_strict or not self._is_fresh(self._clock()):
             self._confirm(lambda: self._read(request, pending), pending.refused, deadline)
         else:
             self._read(request, pending)
 
     def _run(self, steps: Iterator[None], request: Request) -> None:
-        """Begin work of one key at once. All other work shares the time of long reads."""
+        """Begin work of one small value at once. All other work shares the time of long reads."""
         job = _Job(steps, self._scheduler.add)
-        if len(request.keys) == 1:
+        if len(request.keys) == 1 and self._clock() >= self._paced_until:
             job.proceed()
         else:
             self._scheduler.begin(job)
 
     def _read(self, request: Request, pending: Pending) -> None:
-        if len(request.keys) == 1:
-            pending.replied(self.caches.read(request, self._wall_ms()))
-        else:
-            self._run(self._read_many(request, pending, self._term), request)
+        self._run(self._read_in_turn(request, pending, self._term), request)
 
-    def _read_many(self, request: Request, pending: Pending, term: int) -> Iterator[None]:
+    def _read_in_turn(self, request: Request, pending: Pending, term: int) -> Iterator[None]:
         if self._leads_in(term):
-            pending.replied(self.caches.read(request, self._wall_ms()))
+            pending.replied(self._look_up(request))
         else:
             pending.refused(_LEADER_CHANGED)
         yield from ()
+
+    def _look_up(self, request: Request) -> Reply:
+        reply = self.caches.read(request, self._wall_ms())
+        if reply.values and len(reply.values[0] or b"") >= LARGE_BYTES:
+            self._paced_until = self._clock() + PACED_S
+        return reply
 
     def _write(self, request: Request, pending: Pending, deadline: float, term: int) -> Iterator[None]:
         """Wait for room, write, and make room again. So the limits are never exceeded by more than one request."""

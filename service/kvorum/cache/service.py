@@ -29,6 +29,7 @@ class CacheService:
     def __init__(self, consensus: Consensus, dependencies: Dependencies, max_bytes: int, *, redirects: bool) -> None:
         """With ``redirects``, a follower names the leader to its client instead of forwarding."""
         self.leader = Leader(consensus, dependencies, max_bytes)
+        self.get_at_once = self.leader.get_at_once
         self._forwarder = Forwarder(consensus)
         self._standing = consensus.standing
         self._reads = consensus.reads

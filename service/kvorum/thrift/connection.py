@@ -469,8 +469,18 @@ class Connection(asyncio.Protocol):
             self._partial = bytearray()
             if scanner.end > LARGE_BYTES:
                 self._intake.completed(scanner.end)
-            self._take(data, 0, scanner)
+            self._take_joined(data, scanner)
             self._parse(data, scanner.end)
+
+    def _take_joined(self, data: bytes, scanner: Scanner) -> None:
+        """A message that came in pieces is large, and the generated reader copies its values only once."""
+        usual = self._routes.read(data, 0)
+        if usual is None:
+            self._take(data, 0, scanner)
+            return
+        name, end, seqid, request = usual
+        method, call_type = self._routes.by_name[name]
+        self._admit(call_type(self, method, seqid, self.received, request), end + _memory_of_lists(request))
 
     @property
     def _intake(self) -> Intake:

@@ -41,7 +41,7 @@ BUGS: Final = (
         "cache: plain read relies on an old confirmation",
         0,
         "A deposed leader answers plain reads for twice the stated time.",
-        (edit(f"{_LEADER}.serve", (">= STALE_S", ">= 2 * STALE_S")),),
+        (edit(f"{_LEADER}._is_fresh", ("< STALE_S", "< 2 * STALE_S")),),
         kinds=("deposed leader",),
     ),
     Bug(

@@ -19,7 +19,7 @@ from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.validation import LEVELS, check_key, checked_identity, checked_level, refuse
 from kvorum.thrift.protocol.codec import OVERSIZED, payload
-from kvorum.thrift.protocol.replies import cache_values_reply
+from kvorum.thrift.protocol.replies import cache_values_reply, cache_written_reply
 from kvorum_idl._cache import ABANDONED_MAX, KEYS_MAX, VALUE_BYTES_MAX
 from kvorum_idl.values import BEHIND_ALL
 
@@ -98,6 +98,24 @@ class CacheGetCall(CacheCall, method="cacheGet"):
 
     __slots__ = ()
 
+    def start(self) -> None:
+        """A plain read of one key is the most frequent call of a site. The leader answers it without further steps."""
+        name, keys, keys_only, now_ms, deadline_ms, consistency = self.request
+        is_plain = not (keys_only or now_ms or consistency) and (deadline_ms is None or deadline_ms > 0)
+        if not (is_plain and self._answer_at_once(name, keys)):
+            super().start()
+
+    def _answer_at_once(self, name: bytes | None, keys: list[bytes] | None) -> bool:
+        connection = self.connection
+        if name is None or type(keys) is not list or len(keys) != 1 or not connection.is_next(self):
+            return False
+        if len(name) > NAME_BYTES_MAX or len(keys[0]) > connection.edge.key_bytes_max:
+            return False
+        values = connection.edge.cache.get_at_once(name, keys[0])
+        if values is not None:
+            self.finish(cache_values_reply(self.seqid, values))
+        return values is not None
+
     def handle(self, request: Request) -> None:
         """Judge and ask."""
         self.ask_to_read(Kind.PEEK if request.keys_only else Kind.GET, self.checked_keys(request.keys), request)
@@ -166,6 +184,9 @@ class CacheWriteCall(CacheCall, method="cacheWrite"):
 
     def replied(self, reply: requests.Reply) -> None:
         """Answer."""
+        if not (reply.numbers or reply.new_epoch):
+            self.finish(cache_written_reply(self.seqid, reply.changed, reply.evicted))
+            return
         is_sum = self.asked.kind in _INCREMENTS
         self.answer(
             changed=reply.changed,

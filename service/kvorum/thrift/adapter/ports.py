@@ -62,6 +62,11 @@ class Routing(Protocol):
 class Cache(Protocol):
     """What the edge needs of `cache.service.CacheService`."""
 
+    @property
+    def get_at_once(self) -> Callable[[bytes, bytes], Sequence[bytes | None] | None]:
+        """Given a cache's name and a key: the value for a plain read, in a list; None if that needs `ask`."""
+        ...
+
     def ask(self, request: Request, pending: Pending, deadline: float) -> None:
         """Take one request; tells ``pending`` exactly once, perhaps before it returns."""
         ...

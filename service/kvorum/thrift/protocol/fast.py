@@ -61,6 +61,6 @@ def _decode_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
 
 FAST_DECODERS: Final[dict[str, FastDecoder]] = {"get": _decode_get} | {
     method: request_reader(method)
-    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch")
+    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "cacheGet")
 }
 """Tried first. By method name; the names differ in length, so one byte of a message tells which to try."""

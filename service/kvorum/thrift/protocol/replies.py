@@ -116,6 +116,21 @@ def cache_values_reply(seqid: bytes, values: Sequence[bytes | None]) -> bytes:
     return b"".join(parts)
 
 
+_MARK_COUNT: Final = 0x7A5AC33C
+_WRITTEN_HEAD, _WRITTEN_CHANGED, _WRITTEN_EVICTED, _WRITTEN_TAIL = _cut(
+    encode_reply("cacheWrite", _SEQID, {"success": True, "changed": _MARK_COUNT, "evicted": _MARK_COUNT + 1}),
+    _SEQID,
+    _u32(_MARK_COUNT),
+    _u32(_MARK_COUNT + 1),
+)
+
+
+def cache_written_reply(seqid: bytes, changed: int, evicted: int) -> bytes:
+    """Reply of cacheWrite without a sum or a dropped value."""
+    counts = _WRITTEN_CHANGED + _u32(changed) + _WRITTEN_EVICTED + _u32(evicted)
+    return _WRITTEN_HEAD + seqid + counts + _WRITTEN_TAIL
+
+
 class RangeTemplate:
     """Reply of getRange or snapshotGetRange around pairs that the caller encodes with `encode_pair`."""
 

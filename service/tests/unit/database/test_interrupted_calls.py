@@ -19,6 +19,7 @@ import pytest
 
 import kvorum
 from kvorum_client._connections import line
+from kvorum_client.backends.cache import Cache
 from kvorum_client.database._blocking.loop_thread import loop_thread
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -92,6 +93,11 @@ def lease(db):
         db.set("leased", 1, lease=held)
 
 
+def memory_cache(db):
+    cache = Cache(db, in_memory=True)
+    return cache.set("page", "tea"), cache.get("page")
+
+
 CALLS = {
     "get": (lambda db: db.get(("fixed", 1)), "one"),
     "get with max_age": (lambda db: db.get(("fixed", 1), max_age=5), "one"),
@@ -112,6 +118,7 @@ CALLS = {
     "lock": (lock, True),
     "acquire": (acquire, True),
     "lease": (lease, None),
+    "memory cache": (memory_cache, (True, "tea")),
 }
 
 

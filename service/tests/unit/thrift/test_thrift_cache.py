@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.cache.caches import Caches
-from kvorum.cache.requests import FIRST_WRITE, Reply
+from kvorum.cache.requests import FIRST_WRITE, Kind, Reply, Request
 from kvorum.security.accounts import Account, Grant
 from kvorum.thrift.protocol import codec, replies
 from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
@@ -18,6 +18,9 @@ class CacheWithoutQuorum:
 
     def __init__(self):
         self.caches, self.held = Caches(10**7), None
+
+    def get_at_once(self, name, key):
+        return self.caches.read(Request(Kind.GET, name, [key]), 0).values
 
     def ask(self, request, pending, _deadline):
         if request.kind < FIRST_WRITE:
@@ -69,7 +72,7 @@ async def test_bad_write_is_refused_with_its_cause(line, cache, fields, code, wo
 
 
 async def test_cursor_that_no_reply_gives_is_refused(line):
-    """Its first byte is the number of a shard."""
+    """A cursor has four bytes."""
     assert (await line.call("cacheKeys", cache=b"c", cursor=b"\xff")).error_code == "INVALID_ARGUMENT"
 
 
@@ -102,10 +105,12 @@ async def test_read_waits_for_the_write_before_it(line, cache):
     assert [each.response.results[0].value for each in answered[::2]] == [None, b"1"]
 
 
-def test_template_equals_the_encoder():
+def test_templates_equal_the_encoder():
     """For an empty value, a missing one and a usual one."""
     values = [b"", None, b"value"]
     found = [codec.payload("Found", {"found": each is not None, "value": each}) for each in values]
 
     expected = codec.encode_reply("cacheGet", b"abcd", {"results": found, "success": True})
     assert replies.cache_values_reply(b"abcd", values) == expected
+    expected = codec.encode_reply("cacheWrite", b"abcd", {"success": True, "changed": 3, "evicted": 0})
+    assert replies.cache_written_reply(b"abcd", 3, 0) == expected

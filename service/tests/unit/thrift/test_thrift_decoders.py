@@ -71,7 +71,7 @@ def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(w
     """A usual call is taken, also among others; cut short or with a byte changed it is read the same, or left alone."""
     request = vars(data.draw(values(STRUCT, codec.ARGUMENTS[method].thrift_spec[1][2])))
     whole = wire.message(method, seqid, **request)
-    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges", ())) < 2)
+    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges") or request.get("keys") or ()) < 2)
 
     assert agreed(method, whole) == agreed(method, whole + whole) == decoders
     assert request_reader(method)(b"junk" + whole, 4, 2)[1:] == request_reader(method)(whole, 0, 2)[1:]

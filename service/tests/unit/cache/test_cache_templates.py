@@ -1,0 +1,88 @@
+"""A blocking get or set of the memory cache goes out as prepared bytes, and falls back to the general call."""
+
+from __future__ import annotations
+
+import pytest
+
+import kvorum
+from kvorum.thrift.protocol.replies import cache_values_reply, cache_written_reply
+from kvorum_client._calls import direct
+from kvorum_client._calls.cache_templates import DEADLINE_MS, UNUSUAL, Get, Requests, Set
+from kvorum_client._connections import line
+from kvorum_client._connections.wire import Method
+from kvorum_client.backends.cache import Cache
+from tests.support.waiting import until
+
+SEQUENCE = 7
+RAW = SEQUENCE.to_bytes(4)
+
+
+def encoded(name, **fields):
+    method = Method(name)
+    return method.encode(method.request({"cache": b"c", "keys": [b"key"], "deadline_ms": DEADLINE_MS, **fields}), 7)
+
+
+@pytest.mark.parametrize(("max_bytes", "max_entries", "ttl_ms"), [(None, None, None), (1000, 10, 5)])
+def test_prepared_calls_are_those_of_the_idl(max_bytes, max_entries, ttl_ms):
+    """With all optional fields, and with none."""
+    requests = Requests(b"c", max_bytes, max_entries)
+    numbers = {"max_bytes": max_bytes, "max_entries": max_entries, "ttl_ms": ttl_ms, "epoch": 9, "delta": None}
+
+    assert Get.head + RAW + requests.get(b"key") == encoded("cacheGet")
+    assert Set.head + RAW + requests.set(b"key", b"v", ttl_ms, 9, (bytes(16), 3)) == encoded(
+        "cacheWrite", type="SET", values=[b"v"], client_id=bytes(16), request_id=3, **numbers
+    )
+
+
+@pytest.mark.parametrize(
+    ("template", "reply", "result"),
+    [
+        (Get, cache_values_reply(RAW, [b"value"]), b"value"),
+        (Get, cache_values_reply(RAW, [b""]), b""),
+        (Get, cache_values_reply(RAW, [None]), None),
+        (Set, cache_written_reply(RAW, 1, 300), 300),
+    ],
+)
+def test_only_the_whole_reply_to_this_call_is_taken(template, reply, result):
+    """Not a part of it, nor more than it, nor the reply to another call."""
+    assert template.take(reply, SEQUENCE) == (result,)
+    assert [template.take(reply[:length], SEQUENCE) for length in range(len(reply))] == [None] * len(reply)
+    assert template.take(reply + b"\0", SEQUENCE) is None
+    assert template.decode(reply, SEQUENCE + 1) == UNUSUAL
+
+
+@pytest.fixture
+def quick(monkeypatch):
+    """A cache whose calls take the prepared way, and what each such try has given."""
+    monkeypatch.setattr(line, "PATIENCE_S", 30)
+    with kvorum.connect("memory:?timeout=60") as db:
+        cache, caller, tries = Cache(db, in_memory=True, max_bytes=2000), db.db.client._caller, []
+        try_on_line = caller._try_on_line
+        caller._try_on_line = lambda *arguments: tries.append(try_on_line(*arguments)) or tries[-1]
+        until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [(0,)], "prepared calls")
+        tries.clear()
+        yield cache, tries
+
+
+def test_dropped_value_is_reported_although_its_reply_is_unusual(quick):
+    """The general call repeats the write, and reads the whole reply."""
+    cache, tries = quick
+    results = []
+    until(lambda: results.append(cache.set("k", bytes(3000))) or tries, "a prepared call")
+
+    assert (tries, {*results}, cache.stats().dropped) == ([UNUSUAL], {False}, len(results))
+    assert cache.get("k") is None
+
+
+def test_late_reply_costs_one_repeated_call_and_no_connection(quick, monkeypatch):
+    """Later calls go the general way for a while, so a busy node gets no call twice."""
+    cache, tries = quick
+    pools = cache._connection.db.client._caller.nodes.pools.values()
+    connections = [each for pool in pools for each in pool.all_connections]
+    monkeypatch.setattr(line, "PATIENCE_S", 0)
+    monkeypatch.setattr(direct, "_LATE_PAUSE_S", 10_000)
+    until(lambda: cache.set("k", 1) and tries, "a late reply")
+
+    assert [cache.set("k", 2), cache.get("k")] == [True, 2]
+    assert tries == [()]
+    assert not any(each.retired for each in connections)
