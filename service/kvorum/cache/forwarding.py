@@ -18,6 +18,8 @@ from kvorum.consensus.base.frames import CACHE
 from kvorum.core.errors import ErrorCode, Refusal
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvorum.cache.requests import Pending, Request
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
@@ -25,8 +27,8 @@ if TYPE_CHECKING:
 UNDER_WAY_MAX: Final = 16
 
 LARGE_BYTES: Final = 256 * 1024
-LARGE_UNDER_WAY_MAX: Final = 3
-LARGE_S: Final = 1.0
+LARGE_UNDER_WAY_MAX: Final = 2
+LARGE_S: Final = 5.0
 """Each request and each reply may have a megabyte. For so long after a large one, fewer are under way."""
 
 ANSWER_S: Final = 2.0
@@ -50,7 +52,8 @@ class _Sent(NamedTuple):
 class Forwarder:
     """See the module text."""
 
-    def __init__(self, consensus: Consensus) -> None:
+    def __init__(self, consensus: Consensus, call_soon: Callable[[Callable[[], None]], object]) -> None:
+        self._call_soon = call_soon
         self._standing = consensus.standing
         self._greetings = consensus.contacts.greetings
         self._send = consensus.manager.send
@@ -106,7 +109,8 @@ class Forwarder:
             sent.pending.replied(outcome)
         else:
             sent.pending.refused(outcome)
-        self._send_queued()
+        if self._queue:
+            self._call_soon(self._send_queued)  # at once, the loop could go on reading replies and never end its turn
 
     def expire(self, now: float) -> None:
         """Give up the requests whose answers may be lost; called a few times a second."""

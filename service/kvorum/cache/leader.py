@@ -32,6 +32,9 @@ STALE_S: Final = 0.25
 LARGE_BYTES: Final = 64 * 1024
 """Many replies of this size in one turn would stall the loop."""
 
+HUGE_BYTES: Final = 256 * 1024
+"""A write of this size takes milliseconds to receive."""
+
 PACED_S: Final = 1.0
 """For so long after a large reply, reads of one key take turns too."""
 
@@ -130,7 +133,9 @@ class Leader:
     def _run(self, steps: Iterator[None], request: Request) -> None:
         """Begin work of one small value at once. All other work shares the time of long reads."""
         job = _Job(steps, self._scheduler.add)
-        if len(request.keys) == 1 and self._clock() >= self._paced_until:
+        if sum(map(len, request.values)) >= HUGE_BYTES:
+            self._scheduler.add(job)  # if a reply left now, a follower's next value could arrive in this same turn
+        elif len(request.keys) == 1 and self._clock() >= self._paced_until:
             job.proceed()
         else:
             self._scheduler.begin(job)

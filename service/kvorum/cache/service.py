@@ -30,7 +30,7 @@ class CacheService:
         """With ``redirects``, a follower names the leader to its client instead of forwarding."""
         self.leader = Leader(consensus, dependencies, max_bytes)
         self.get_at_once = self.leader.get_at_once
-        self._forwarder = Forwarder(consensus)
+        self._forwarder = Forwarder(consensus, dependencies.loop.call_soon)
         self._standing = consensus.standing
         self._reads = consensus.reads
         self._send = consensus.manager.send

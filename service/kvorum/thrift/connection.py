@@ -352,6 +352,8 @@ class Connection(asyncio.Protocol):
             return
         self._rest, self._busy = data, True
         self.edge.parsing.begin(self)
+        if self._rest and len(data) > LARGE_BYTES // 2:
+            self._pause()  # it waits for its turn, and the loop would read as much again before it goes on
         self._note_held()
 
     # --- bytes to calls ---------------------------------------------------------------------------------------------
