@@ -56,6 +56,17 @@ class Caches:
         """What all entries count."""
         return self._pool.bytes
 
+    def get(self, name: bytes, key: bytes, now: float) -> bytes | None:
+        """The value of one key, as `read` would give it."""
+        cache = self.by_name.get(name, self._nothing)
+        cache.used_at, cache.test_date = now, 0
+        value = cache.table.use(key, now)
+        if value is None:
+            cache.misses += 1
+        else:
+            cache.hits += 1
+        return value
+
     def read(self, request: Request, now: float) -> Reply:
         """Do a request that only reads."""
         cache = self.by_name.get(request.cache, self._nothing)

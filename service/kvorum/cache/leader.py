@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.cache.caches import Caches
 from kvorum.cache.outcomes import Outcomes
-from kvorum.cache.requests import FIRST_WRITE, Kind, Reply, Request
+from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import Role
 from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
@@ -22,7 +22,7 @@ from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
-    from kvorum.cache.requests import Pending
+    from kvorum.cache.requests import Pending, Request
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
 
@@ -77,6 +77,8 @@ class Leader:
     def leads(self) -> bool:
         """Whether this node serves the cache, as far as it knows. A single node does so on a full disk too."""
         standing = self._standing
+        if standing.is_leader and standing.term == self._term:
+            return True  # it has served in this term already
         if not (standing.may_serve or standing.only_reads):
             return False
         if standing.term != self._term:
@@ -114,9 +116,12 @@ class Leader:
     def get_at_once(self, name: bytes, key: bytes) -> Sequence[bytes | None] | None:
         """The value for a plain read of one key, in a list; None if the read needs more than a look."""
         standing, now = self._standing, self._clock()
-        if standing.is_leader and standing.term == self._term and self._is_fresh(now) and now >= self._paced_until:
-            return self._look_up(Request(Kind.GET, name, (key,))).values
-        return None
+        if not (standing.is_leader and standing.term == self._term and self._is_fresh(now)) or now < self._paced_until:
+            return None
+        value = self.caches.get(name, key, self._wall_ms())
+        if value is not None and len(value) >= LARGE_BYTES:
+            self._paced_until = now + PACED_S
+        return (value,)
 
     def _is_fresh(self, now: float) -> bool:
         return now - self._confirmed_at < STALE_S

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.cache.caches import Caches
-from kvorum.cache.requests import FIRST_WRITE, Kind, Reply, Request
+from kvorum.cache.requests import FIRST_WRITE, Reply
 from kvorum.security.accounts import Account, Grant
 from kvorum.thrift.protocol import codec, replies
 from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
@@ -20,7 +20,7 @@ class CacheWithoutQuorum:
         self.caches, self.held = Caches(10**7), None
 
     def get_at_once(self, name, key):
-        return self.caches.read(Request(Kind.GET, name, [key]), 0).values
+        return [self.caches.get(name, key, 0)]
 
     def ask(self, request, pending, _deadline):
         if request.kind < FIRST_WRITE:
