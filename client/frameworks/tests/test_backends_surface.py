@@ -24,14 +24,14 @@ from tests.releases.surface import described
 
 SIGNATURES = {
     "django.KvorumCache.__init__": "(location, params)",
-    "cache.Cache.__init__": "(db=None, name='default', *, max_bytes=None, max_entries=None)",
+    "cache.Cache.__init__": "(db=None, name='default', *, max_bytes=None, max_entries=None, in_memory=False)",
     "cache.Cache.get": "(self, key, default=None)",
     "cache.Cache.set": "(self, key, value, *, ttl=None)",
     "channels.KvorumChannelLayer.__init__": (
         "(url=None, *, prefix='asgi', expiry=60, group_expiry=86400, capacity=100, channel_capacity=None,"
         " bytes_per_minute=50000000, **others)"
     ),
-    "flask.KvorumCache.__init__": "(url=None, key_prefix='', threshold=0, max_bytes=None, **options)",
+    "flask.KvorumCache.__init__": "(url=None, key_prefix='', threshold=0, max_bytes=None, *, in_memory=False, **options)",
     "socketio.KvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
     "socketio.AsyncKvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
     "django.SessionStore.__init__": "(session_key=None)",
