@@ -31,7 +31,9 @@ SIGNATURES = {
         "(url=None, *, prefix='asgi', expiry=60, group_expiry=86400, capacity=100, channel_capacity=None,"
         " bytes_per_minute=50000000, **others)"
     ),
-    "flask.KvorumCache.__init__": "(url=None, key_prefix='', threshold=0, max_bytes=None, *, in_memory=False, **options)",
+    "flask.KvorumCache.__init__": (
+        "(url=None, key_prefix='', threshold=0, max_bytes=None, *, in_memory=False, **options)"
+    ),
     "socketio.KvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
     "socketio.AsyncKvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
     "django.SessionStore.__init__": "(session_key=None)",

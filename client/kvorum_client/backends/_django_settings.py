@@ -73,8 +73,8 @@ def _refuse_misplaced(unknown: list[str]) -> None:
         if name.upper() in _OPTIONS:
             msg = f"write {name.upper()} instead of {name} in the cache's OPTIONS"
             raise ImproperlyConfigured(msg)
-        if name.upper() in _BESIDE_LOCATION:
-            msg = f"move {name} out of the cache's OPTIONS: {name.upper()} stands beside LOCATION"
+        if name in _BESIDE_LOCATION:
+            msg = f"move {name} out of the cache's OPTIONS: {name} stands beside LOCATION"
             raise ImproperlyConfigured(msg)
 
 

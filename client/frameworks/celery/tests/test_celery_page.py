@@ -15,7 +15,8 @@ def test_page_on_celery_prints_what_it_shows(node, tmp_path, monkeypatch):
     """A worker runs the task, and the command sees that worker and its queue."""
     monkeypatch.setenv("C_FORCE_ROOT", "1")
     url = f"{node.url}/{secrets.token_hex(4)}"
-    program, start, *looks = blocks(PAGE.replace("kvorum://localhost/shop", url))
+    shown = blocks(PAGE.replace("kvorum://localhost/shop", url))
+    program, start, *looks = [block for block in shown if "kvorum_kombu" not in block.text]  # that has its own test
 
     with reading(tmp_path / "the reader") as reader:
 
