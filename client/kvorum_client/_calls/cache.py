@@ -37,6 +37,11 @@ _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
 _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
 
 
+def _is_in_finalizer() -> bool:
+    """Whether the caller has interrupted the event loop, and so cannot wait for it."""
+    return here.host is not None and here.host.spare is not None
+
+
 class CacheCalls:
     """Those of one client."""
 
@@ -146,7 +151,7 @@ class CacheCalls:
         raise UnavailableError(text)
 
     async def _call(self, method: str, fields: dict[str, object], **options: bool) -> Any:
-        if not self._caller.nodes.topology.wants_leader:
+        if not self._caller.nodes.topology.wants_leader and not _is_in_finalizer():
             await on_loop(self._seek_leader())
         try:
             return await self._caller.call(method, fields, **options)

@@ -22,7 +22,8 @@ def test_readme_has_the_current_figures_of_speed():
     peak, *_ = rows("performance.md", "writes a second |")
     ratio, spread = peak[3].removesuffix(")").split(" (")
     _, p99, cpu, _ = rows("performance.md", "median |")
-    _, cache, sockets = (row[3].split()[0] for row in rows("performance.md", "writes a second to a full cache"))
+    page, _, get, written, *_ = ([cell.split()[0] for cell in row[1:]] for row in rows("performance.md", "a page |"))
+    sockets = rows("performance.md", "time until a message has reached")[0][3].split()[0]
     killed, frozen = rows("performance.md", "is killed")
     ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
@@ -41,7 +42,9 @@ def test_readme_has_the_current_figures_of_speed():
         f"runs {rates} times as many tasks",
         f"takes {latencies} times as long",
         f"has {celery_rate} of the rate, and a single task takes {celery_time} times as long",
-        f"writes at {cache} of the rate of django-redis",
+        f"have {page[0]} of their rate on a plain Redis",
+        f"`get` has {get[0]} times Redis's rate, and a `set` {written[0]}",
+        f"a page has {page[2]}",
         f"websockets in {sockets} of the time",
     )
 
