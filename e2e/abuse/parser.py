@@ -13,9 +13,11 @@ import itertools
 import random
 import sys
 import time
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from abuse.inputs import client_inputs, streams
+from kvorum.cache.service import CacheService
 from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.codec import TAG
 from kvorum.core.entries import Entry, EntryKind
@@ -39,6 +41,8 @@ TURNS_MAX: Final = 10_000
 
 CPU_S_MAX: Final = 1.0
 """Processor time of one input of a few kilobytes; a thousand times what the slowest takes."""
+
+CACHE_BYTES: Final = 4 * 1024 * 1024
 
 
 class Turns:
@@ -149,15 +153,17 @@ class Node:
         settings = ThriftSettings(port=0, faults_enabled=faults)
         self.defects: list[BaseException] = []
         self._followers: list[Any] = []
+        scheduler = Scheduler(self.turns.time, self.turns.call_soon)
         self.server = ThriftServer(
             self,
             self.executor,
             settings,
-            Scheduler(self.turns.time, self.turns.call_soon),
+            scheduler,
             clock=self.turns.time,
             on_defect=self.defects.append,
             logger=_Silent(),
         )
+        self.server.edge.cache = _cache_of_a_single_node(self.turns, scheduler)
         self.server.attach(self.turns)  # type: ignore[arg-type]
 
     def write(self, body: bytes, pending: Any, _received: float, _deadline: float) -> None:
@@ -233,6 +239,20 @@ class Node:
             read_replies(transport.sent)
         edge = self.server.edge
         assert edge.large_replies.used == edge.backlog.budget.used == 0, "memory was not given back"
+
+
+def _cache_of_a_single_node(turns: Turns, scheduler: Scheduler) -> CacheService:
+    """The real memory cache, on a node that leads and has no peers to ask."""
+    consensus: Any = SimpleNamespace(
+        standing=SimpleNamespace(is_leader=True, may_serve=True, term=1, has_peers=False),
+        contacts=SimpleNamespace(greetings={}),
+        manager=SimpleNamespace(send=None),
+        reads=None,
+        clock=turns.time,
+        nonce=1 << 32,
+    )
+    dependencies: Any = SimpleNamespace(loop=turns, scheduler=scheduler, wall_ms=lambda: int(turns.time() * 1000))
+    return CacheService(consensus, dependencies, CACHE_BYTES, redirects=False)
 
 
 class _Silent:

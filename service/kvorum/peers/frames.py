@@ -31,8 +31,9 @@ HANDSHAKE_HEADER: Final = struct.Struct(">8sBBHI")
 """Magic, protocol version, `HandshakeKind`, body length, CRC-32 of the body started from the kind."""
 HANDSHAKE_HEADER_BYTES: Final = HANDSHAKE_HEADER.size
 HANDSHAKE_BODY_BYTES_MAX: Final = 4096
-_HAS_CACHE: Final = 1
 """A greeting has about 100 bytes; anything much longer is not a greeting."""
+_HAS_CACHE: Final = 1
+"""A bit of the byte of features, which follows a greeting's algorithm. Without that byte, a node has no feature."""
 
 _GREETING: Final = struct.Struct(">16s16sIQHH")
 _POSITION: Final = struct.Struct(">QQQ")

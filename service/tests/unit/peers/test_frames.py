@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from dataclasses import replace
 
 import pytest
 from hypothesis import given
@@ -43,6 +44,7 @@ def test_handshake_of_a_known_greeting_has_the_documented_bytes() -> None:
         st.text(max_size=200),
         st.text(max_size=50),
         st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1)),
+        has_cache=st.just(True),  # so the greeting has every field of this release, and the later bytes follow them
     ),
     st.binary(max_size=30),
 )
@@ -59,6 +61,13 @@ def test_greeting_any_survives_the_wire_and_later_fields_are_skipped(greeting: G
 def test_greeting_of_a_release_that_says_no_position_is_read() -> None:
     """Nodes of two releases are in one cluster during an upgrade."""
     assert frames.decode_greeting(frames.encode_greeting(GREETING)).position is None
+
+
+def test_greeting_of_a_release_without_the_memory_cache_says_so() -> None:
+    """Such a release ends its greeting with the algorithm."""
+    body = frames.encode_greeting(replace(GREETING, position=(3, 4), has_cache=True))
+    assert body.endswith(b"raft\x01")
+    assert frames.decode_greeting(body[:-1]).has_cache is False
 
 
 def test_handshake_cut_anywhere_waits_for_more() -> None:
