@@ -49,9 +49,9 @@ class Running:
         return self
 
     def __exit__(self, *_) -> None:
-        if self._thread.is_alive():
+        if not self._done.is_set():  # else the loop may be closed, even while its thread lives
             self.on_loop(self._done.set)
-            self._thread.join(PATIENCE_S)
+        self._thread.join(PATIENCE_S)
         assert not self._thread.is_alive()
 
     def _run(self) -> None:
