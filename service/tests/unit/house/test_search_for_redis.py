@@ -22,6 +22,15 @@ OBSTACLES = [
     "if 'redis' in settings.CACHES['default']['BACKEND']:",
     "except (OSError, redis.ConnectionError):",
     "if url.startswith(('redis://', 'rediss://')):",
+    'INSTALLED_APPS += ["huey.contrib.djhuey"]',
+    'CONSTANCE_BACKEND = "constance.backends.redisd.RedisBackend"',
+    "from redis_lock import Lock",
+    "import os, redis",
+    "from flask_redis import FlaskRedis",
+    'caches["default"].client.get_client()',
+    "cache.set(key, 1, xx=True)",
+    "dockerize -wait tcp://redis:6379",
+    "from django_redis.exceptions import ConnectionInterrupted",
 ]
 HARMLESS = [
     'CELERY_BROKER_URL = os.environ.get("REDIS_URL", "redis://localhost:6379/0")',
