@@ -17,5 +17,6 @@ WORKDIR /app
 COPY shop shop
 ENV PATH=/opt/shop/bin:$PATH \
     DJANGO_SETTINGS_MODULE=shop.settings \
+    PYTHONPATH=/app \
     PYTHONUNBUFFERED=1
 USER 10001:10001

@@ -9,6 +9,7 @@ ROOT_URLCONF = "shop.views"
 INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "shop"]
 MIDDLEWARE = [
     "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.middleware.common.CommonMiddleware",
     "django.middleware.csrf.CsrfViewMiddleware",
     "django.contrib.auth.middleware.AuthenticationMiddleware",
 ]
@@ -20,6 +21,7 @@ LOGGING = {
     "root": {"handlers": ["stderr"]},
 }
 LOGIN_URL = "/login"
+TIME_ZONE = "UTC"
 CELERY_BEAT_SCHEDULE = {"clock": {"task": "shop.tasks.tell_time", "schedule": 5, "options": {"expires": 5}}}
 
 # Anybody can log in under any name. Replace these two settings with the DATABASES that hold your users.

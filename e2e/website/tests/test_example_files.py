@@ -66,14 +66,38 @@ def test_page_shows_the_values_of_the_chart():
     assert shown == VALUES["kvorum"]
 
 
-@needs_helm
-def test_chart_lets_each_pod_log_in_to_kvorum_over_tls(tmp_path):
-    """Service, CA, token, ServiceAccount and subspace. Helm writes into the chart, so it gets a copy."""
+@pytest.fixture
+def made(tmp_path):
+    """The chart's objects by kind and name. Helm writes into the chart, so it gets a copy."""
     for folder in ("docs/example/chart", "helm/kvorum"):
         shutil.copytree(ROOT / folder, tmp_path / folder)
     chart = tmp_path / "docs/example/chart"
     run(["helm", "dependency", "update", "--skip-refresh", str(chart)])
-    made = {(each["kind"], each["metadata"]["name"]): each for each in render(chart=chart, name="shop")}
+    return {(each["kind"], each["metadata"]["name"]): each for each in render(chart=chart, name="shop")}
+
+
+@needs_helm
+def test_probe_names_a_host_that_django_allows(made):
+    """The kubelet would name the pod's address, which CommonMiddleware answers with 400."""
+    (container,) = made["Deployment", "shop-web"]["spec"]["template"]["spec"]["containers"]
+    headers = {each["name"]: each["value"] for each in container["readinessProbe"]["httpGet"]["httpHeaders"]}
+    settings = settings_with({"KVORUM_URL": "any", "SHOP_SECRET_KEY": "any", "SHOP_HOST": "shop.example"})
+
+    assert "django.middleware.common.CommonMiddleware" in settings["MIDDLEWARE"]
+    assert headers["Host"] in settings["ALLOWED_HOSTS"]
+
+
+def test_image_lets_django_admin_import_the_site():
+    """Unlike uvicorn and celery, django-admin does not look in the working directory."""
+    image = (EXAMPLE / "Dockerfile").read_text(encoding="utf-8").rpartition("\nFROM ")[2]
+    (folder,) = re.findall(r"^WORKDIR (.+)", image, re.MULTILINE)
+
+    assert f"PYTHONPATH={folder}" in image.split()
+
+
+@needs_helm
+def test_chart_lets_each_pod_log_in_to_kvorum_over_tls(made):
+    """Service, CA, token, ServiceAccount and subspace."""
     user = tomllib.loads(made["ConfigMap", "shop-kvorum-access"]["data"]["access.toml"])["users"]["shop"]
 
     for role in ROLES:

@@ -36,7 +36,10 @@ spec:
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           {{- if eq $role "web" }}
           readinessProbe:
-            httpGet: {path: /healthz, port: 8000}
+            httpGet:
+              path: /healthz
+              port: 8000
+              httpHeaders: [{name: Host, value: localhost}] # ALLOWED_HOSTS refuses the pod's address
             periodSeconds: 3
             timeoutSeconds: 3
           lifecycle:
