@@ -54,10 +54,11 @@ def awaited_by_restart(own: NodeId, seats: Sequence[Seat]) -> list[NodeId]:
     """
     The voters for which a restart waits; none if the quorum can spare this node.
 
-    It also waits for none if no pod serves. Then no client gains by it, and somebody may mean to stop all pods.
+    It also waits for none if no pod serves. Then no client gains by it, and somebody may mean to stop all pods. A pod
+    that cannot be read may serve, so a failed call of the API ends no wait.
     """
     voters = [seat for seat in seats if seat.voter]
-    if len(voters) < TOLERANT_VOTERS_MIN or not any(seat.pod and seat.pod.serves for seat in voters):
+    if len(voters) < TOLERANT_VOTERS_MIN or not any(seat.pod is None or seat.pod.serves for seat in voters):
         return []
     return _awaited(own, voters, seats_afterwards=len(voters))
 

@@ -137,6 +137,7 @@ class Step(StrEnum):
     """What to do next."""
 
     WAIT = "wait"
+    HAND_OVER = "hand_over"  # this node waits and serves no clients, so `Decision.node_id` is to lead
     STOP = "stop"  # this node may end now, and remains a member; a leader first hands over to `Decision.node_id`
     LEAVE = "leave"  # this node leaves the cluster; a leader first hands over to `Decision.node_id`
     ADD = "add"  # the leader adds a node, as a learner
@@ -268,9 +269,12 @@ def _clear_seat(s: Situation, intent: Intent) -> Decision | None:
 
 
 def _restart(s: Situation, intent: Intent) -> Decision:
-    """Stop as a member, once the quorum can spare this node."""
-    if awaited := awaited_by_restart(s.own, s.seats):
-        return Decision(ScaleState.STEADY, f"a restart, but {_needed_for(awaited)}")
+    """Stop as a member, once the quorum can spare this node. One that has long heard no leader is in no quorum."""
+    if s.leader_known and (awaited := awaited_by_restart(s.own, s.seats)):
+        serving = [seat for seat in s.seats if seat.pod and seat.pod.serves]
+        heir = find_heir(s.own, intent, serving) if s.leads else None
+        step = Step.WAIT if heir is None else Step.HAND_OVER
+        return Decision(ScaleState.STEADY, f"a restart, but {_needed_for(awaited)}", step, heir)
     heir = find_heir(s.own, intent, s.seats) if s.leads else None
     return Decision(ScaleState.STEADY, f"a restart: ordinal {s.own} is wanted", Step.STOP, heir)
 

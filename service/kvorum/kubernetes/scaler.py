@@ -390,7 +390,7 @@ class Scaler:
             if node_id is not None:  # it came to lead while it waited
                 await cluster.membership.handover.hand_over(node_id)
             self._leave(left=False)
-        elif step == Step.LEAVE and node_id is not None:
+        elif step in (Step.LEAVE, Step.HAND_OVER) and node_id is not None:
             await cluster.membership.handover.hand_over(node_id)
         elif step == Step.LEAVE and cluster.leader_is_of_earlier_release:
             await cluster.change(Change(Action.REMOVE, self._pod.ordinal), CHANGE_S)

@@ -8,8 +8,9 @@ import random
 import pytest
 
 from kvorum.cluster.changes import Action, Change
+from kvorum.kubernetes._turns import PodState
 from kvorum.kubernetes.decision import ScaleState
-from kvorum.kubernetes.scaler import LEAVE_S
+from kvorum.kubernetes.scaler import LEADERLESS_S, LEAVE_S
 from kvorum_sim import sicknesses
 from tests.sim.pods import GRACE_S, StatefulSet
 from tests.support.worlds import held, made, written
@@ -212,6 +213,68 @@ def test_restart_waits_for_a_missing_pod_only_within_its_grace_period() -> None:
         await stopped
         assert LEAVE_S < pods.world.now() - asked < GRACE_S
         assert pods.left == {2: False}
+
+    pods.world.run(story())
+
+
+def test_restart_goes_on_waiting_while_the_api_server_is_away() -> None:
+    """An upgrade of Kubernetes drains machines, and restarts the API server too."""
+    pods = StatefulSet(0, nodes=3, replicas=3)
+
+    async def story():
+        await grown(pods)
+        pods.kill(1)
+        pods.kept_down.add(2)
+        pods.stop(2)
+        await asyncio.sleep(10)
+        pods.api_down = True
+        await asyncio.sleep(20)
+        assert not pods.left
+        pods.bring_back(1)
+        await pods.world.until(lambda: 2 in pods.left, within_s=10, what="it stops")
+
+    pods.world.run(story())
+
+
+@pytest.mark.parametrize("cut_off", [True, False], ids=["cut off", "the others run without kvorum"])
+def test_restart_does_not_wait_without_a_leader(cut_off) -> None:
+    """Such a pod holds up no quorum, although other pods are Ready. In the diagnostic mode they have no probes."""
+    pods = StatefulSet(0, nodes=3, replicas=3)
+
+    async def story():
+        await grown(pods)
+        pods.pod_state = lambda ordinal: PodState(deleted_at=0) if ordinal == 1 else PodState(serves=True)
+        for other in (0, 2):
+            if cut_off:
+                pods.world.cut(1, other)
+                pods.world.cut(other, 1)
+            else:
+                pods.kill(other)
+        await asyncio.sleep(LEADERLESS_S)
+        pods.kept_down.add(1)
+        pods.stop(1)
+        await pods.world.until(lambda: 1 in pods.left, within_s=10, what="it stops")
+
+    pods.world.run(story())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_waiting_pod_passes_leadership_to_one_that_serves(seed) -> None:
+    """Clients of the leader's Service, and those that are redirected, could not reach a leader that waits."""
+    pods = StatefulSet(seed, nodes=3, replicas=3)
+
+    async def story():
+        await grown(pods)
+        pods.kill(1)
+        pods.kept_down.add(2)
+        pods.stop(2)
+        await asyncio.sleep(10)
+        term = pods.world.leader().consensus.standing.term
+        pods.world.leader().change(Change(Action.TRANSFER, 2), 10.0)
+        await asyncio.sleep(10)
+        assert not pods.left
+        assert pods.world.leader().node_id == 0
+        assert (pods.leader_slice.pod, pods.leader_slice.term) == ("kv-0", term + 2)
 
     pods.world.run(story())
 

@@ -63,7 +63,18 @@ TABLE = [
     ("a container that is stopped alone goes last", stopping(WANT_3, SERVES, LATER, SERVES), Step.WAIT),
     ("five voters spare two", stopping(WANT_5, SERVES, SERVES, OWN, SERVES, STARTS), Step.STOP),
     ("a restart does not wait if no pod serves", stopping(WANT_3, STARTS, EARLIER, OWN), Step.STOP),
-    ("a restart does not wait if the pods cannot be read", stopping(WANT_3, None, None, None), Step.STOP),
+    ("a restart counts on the voters that it hears if no pod is read", stopping(WANT_3, None, None, None), Step.STOP),
+    (
+        "a restart waits for a silent voter if no pod is read",
+        replace(FOLLOWER, stopping_s=1.0, seats=(*voters(0, 2), lost(1))),
+        Step.WAIT,
+    ),
+    (
+        "a restart does not wait without a leader",
+        replace(stopping(WANT_3, SERVES, STARTS, OWN), leader_known=False),
+        Step.STOP,
+    ),
+    ("a leader that waits hands over", replace(stopping(WANT_3, SERVES, STARTS, OWN), leads=True), Step.HAND_OVER),
     ("a leaver waits for a pod that the others will need", stopping(WANT_2, SERVES, EARLIER, OWN), Step.WAIT),
     (
         "a stopping node has an unwanted, silent voter removed at once",
