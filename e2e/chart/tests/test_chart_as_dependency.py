@@ -76,6 +76,14 @@ def test_helpers_follow_a_cluster_without_tls(tmp_path):
     assert connection(made) == ("kvorum://shop-kvorum.review.svc.cluster.local:7000/shop/a%20b%3F%23", [TOKEN])
 
 
+def test_tokens_have_the_audience_that_the_nodes_demand(tmp_path):
+    """The nodes would refuse the parent's pod, and that of `helm test`."""
+    made = below_parent(tmp_path, "kvorum.config.discovery.audience=shop-store")
+
+    pods = [each for (kind, _), each in made.items() if kind == "Pod"]
+    assert [re.findall(r'"audience": "(.*?)"', json.dumps(pod)) for pod in pods] == [["shop-store"]] * 2
+
+
 def test_bare_account_is_the_same_as_its_full_name():
     """Two users can't share an account by spelling it differently."""
     users = {"one": {"serviceAccounts": ["web"]}, "two": {"serviceAccounts": ["data/web"]}}

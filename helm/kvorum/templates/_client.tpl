@@ -31,7 +31,7 @@ namespace gets no ConfigMap. The pod then sees no key either, but the kubelet of
 */}}
 {{- define "kvorum.client.volume" -}}
 {{- include "kvorum.defaults" . -}}
-{{- $sources := list (dict "serviceAccountToken" (dict "audience" "kvorum" "path" "token")) -}}
+{{- $sources := list (dict "serviceAccountToken" (dict "audience" (include "kvorum.access.audience" .) "path" "token")) -}}
 {{- $items := list (dict "key" "ca.crt" "path" "ca.crt") -}}
 {{- if has .Release.Namespace (include "kvorum.access.caNamespaces" . | fromJsonArray) -}}
 {{- $sources = append $sources (dict "configMap" (dict "name" (include "kvorum.access.ca" .) "items" $items)) -}}

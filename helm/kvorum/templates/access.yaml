@@ -5,6 +5,9 @@
 {{- ternary $account (printf "%s/%s" (index . 0).Release.Namespace $account) (contains "/" $account) -}}
 {{- end -}}
 
+{{/* The audience that the nodes demand of a ServiceAccount's token. */}}
+{{- define "kvorum.access.audience" -}}{{ dig "discovery" "audience" "kvorum" (.Values.config | default dict) }}{{- end -}}
+
 {{/* The declared users by name, with that of the backups. */}}
 {{- define "kvorum.access.users" -}}
 {{- $users := dict -}}
@@ -145,7 +148,7 @@ A program's pod, here in the namespace {{ first $account }}; kvorum.connect() ne
       - name: kvorum
         projected:
           sources:
-            - serviceAccountToken: {audience: kvorum, path: token}
+            - serviceAccountToken: {audience: {{ include "kvorum.access.audience" . | toYaml }}, path: token}
             - configMap: {name: {{ include "kvorum.access.ca" . }}, items: [{key: ca.crt, path: ca.crt}]}
 {{ if and .Values.scaling.useApi .Values.access.publishCa }}
 The cluster keeps that ConfigMap in the namespaces of declared ServiceAccounts, and in access.caNamespaces.

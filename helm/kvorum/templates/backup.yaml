@@ -149,7 +149,7 @@ volumes:
     projected:
       sources:
         {{- if $known }}
-        - serviceAccountToken: {audience: {{ dig "discovery" "audience" "kvorum" $values.config | quote }}, path: token}
+        - serviceAccountToken: {audience: {{ include "kvorum.access.audience" $root | quote }}, path: token}
         {{- end }}
         {{- if $encrypted }}
         - secret: {name: {{ include "kvorum.tlsSecret" $root | quote }}, items: [{key: ca.crt, path: ca.crt}]}

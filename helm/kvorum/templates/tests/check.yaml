@@ -46,5 +46,5 @@ spec:
     - name: token
       projected:
         sources:
-          - serviceAccountToken: {audience: kvorum, path: token}
+          - serviceAccountToken: {audience: {{ include "kvorum.access.audience" . | quote }}, path: token}
   {{- end }}
