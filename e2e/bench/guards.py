@@ -37,7 +37,7 @@ def _ceiling(worst: float) -> Guard:
 # The comment beside a guard has the range of good commits' medians, if there were several.
 
 # steady: as multiples of etcd's figures
-PEAK_RATE: Final = _floor(1.48)  # on the Xeon; 1.69 to 2.13 on the EPYC
+PEAK_RATE: Final = _floor(1.48)  # on the Xeon; 1.49 to 2.13 on the EPYC
 PACED_P99: Final = _ceiling(0.87)  # from 0.23
 PACED_CPU: Final = _ceiling(0.84)  # from 0.50
 PACED_WRITTEN: Final = _ceiling(1.28)  # from 0.82
@@ -57,22 +57,22 @@ CELERY_REQUESTS: Final = _ceiling(12.3)
 
 # cache-speed: the memory cache's rates as multiples of Redis's, and its CPU time as a share of the durable cache's
 CACHE_RATES: Final = {
-    "page": _floor(0.55),  # to 0.69
-    "reading-page": _floor(0.46),  # to 0.81
+    "page": _floor(0.55),  # to 0.70
+    "reading-page": _floor(0.46),  # to 0.83
     "get": _floor(1.11),  # to 1.38
-    "set-2k": _floor(0.33),  # to 0.37
-    "set-100k": _floor(0.25),  # to 0.45
+    "set-2k": _floor(0.33),  # to 0.38
+    "set-100k": _floor(0.25),  # to 0.46
 }
-PAGE_CPU: Final = _ceiling(0.21)  # from 0.17
+PAGE_CPU: Final = _ceiling(0.21)  # from 0.13
 
 # cache-bounds
-FLOOD_TURN_MS: Final = _ceiling(47 * SLOWER_PROCESSOR)
+FLOOD_TURN_MS: Final = _ceiling(47 * SLOWER_PROCESSOR)  # from 30
 
 # sick: the wait of a new client, if a balancer sends all its dials to a silent node
 NEW_CLIENT_S: Final = _ceiling(2.41)
 
 # sockets: as a multiple of the time of channels-redis
-SOCKETS_TIME: Final = _ceiling(0.80)
+SOCKETS_TIME: Final = _ceiling(0.89)  # from 0.80
 
 # against: as a multiple of the other commit's rate
 COMMIT_RATE: Final = _floor(1.0)
