@@ -23,6 +23,8 @@ RESULTS: Final = ("kvorum.celery", "result")
 PAGE: Final = 1000
 UNPACKED_BYTES_MAX: Final = 64 << 20
 
+_TASK_NAME: Final = "celery-task"
+_SEPARATORS: Final = (":", "_", "-", ".")
 _TIME: Final = re.compile(rb"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{6})?(?:[+-]\d\d:\d\d)?")
 _DATE: Final = re.compile(rb"date_done.{1,16}?(%b)" % _TIME.pattern, re.DOTALL)
 """JSON, msgpack and YAML write the field's name before its text. A pickle may have written the name earlier."""
@@ -68,27 +70,45 @@ def _unpacked(payload: bytes) -> bytes:
     return b""
 
 
-def _names_begin(global_keyprefix: str | None) -> str:
-    """How the names of a prefix's results and groups begin. Celery adds a separator to a prefix that has none."""
+def _name_beginnings(global_keyprefix: str | None) -> list[str]:
+    """
+    How the names of a prefix's results and groups can begin.
+
+    Celery 5.3 puts an underscore after every prefix. Celery 5.7 leaves it out after a separator.
+    """
     if global_keyprefix is None:
-        return ""
-    if global_keyprefix and not global_keyprefix.endswith((":", "_", "-", ".")):
-        global_keyprefix += "_"
-    return f"{global_keyprefix}celery-task"
+        return [""]
+    if not global_keyprefix:
+        return [_TASK_NAME]
+    beginnings = [f"{global_keyprefix}_{_TASK_NAME}"]
+    if global_keyprefix.endswith(_SEPARATORS):
+        beginnings.append(f"{global_keyprefix}{_TASK_NAME}")
+    return beginnings
 
 
 async def purge(db: AsyncDatabase, before: float | None, global_keyprefix: str | None = None) -> Purged:
     """Delete the results of tasks that ended before a time, or with None all results. A full store allows that."""
-    begin: bytes | None
-    begin, end = db.space.range(prefix=(*RESULTS, _names_begin(global_keyprefix)))
+    total = Purged()
+    for beginning in _name_beginnings(global_keyprefix):
+        begin, end = db.space.range(prefix=(*RESULTS, beginning))
+        total = _sum(total, await _purge_range(db, begin, end, before))
+    return total
+
+
+def _sum(first: Purged, second: Purged) -> Purged:
+    return Purged(*map(sum, zip(first, second, strict=True)))
+
+
+async def _purge_range(db: AsyncDatabase, begin: bytes, end: bytes, before: float | None) -> Purged:
     if before is None:
         count = await db.client.count(begin, end)
         await db.client.run(partial(_clear, begin, end))
         return Purged(deleted=count)
     total = Purged()
-    while begin is not None:
-        page, begin = await db.client.run(partial(_purge_page, Inspector(db.client), (begin, end), before))
-        total = Purged(*map(sum, zip(total, page, strict=True)))
+    cursor: bytes | None = begin
+    while cursor is not None:
+        page, cursor = await db.client.run(partial(_purge_page, Inspector(db.client), (cursor, end), before))
+        total = _sum(total, page)
     return total
 
 

@@ -66,6 +66,17 @@ def test_a_global_keyprefix_keeps_the_results_of_the_others(url, age):
         assert left.pop(prefix).get_task_meta("a", cache=False)["status"] == "PENDING"
 
 
+@pytest.mark.parametrize("age", ["--all", "--older-than=0s"])
+def test_a_global_keyprefix_finds_the_names_of_each_celery(url, age):
+    """After an upgrade of Celery, a store has both."""
+    results = backend(url)
+    done = results.encode(results._get_result_meta(1, "SUCCESS", None, None))
+    for name in ("us:_celery-task-meta-old", "us:celery-task-meta-new"):
+        results.set(name, done)
+
+    assert purge(url, age, "--global-keyprefix", "us:")["deleted"] == 2
+
+
 @pytest.mark.parametrize(
     "arguments", [(), ("--all", "--older-than", "1h"), ("--older-than", "5"), ("--older-than=-1h",)]
 )

@@ -8,6 +8,7 @@ import time
 import celery
 import psutil
 import pytest
+from celery.worker.request import Request
 from kombu.exceptions import OperationalError
 
 from kvorum.testing import wait_for
@@ -117,8 +118,9 @@ def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
         connection.Producer().publish([[], {}, {}], routing_key="celery", headers={"task": "jobs.add"})  # no id
     site.worker("prefork")
     stubborn.get(60)
-    site.until(lambda: survey(site) == (0, 0, 3), timeout_s=120)
-    assert [site.notes("begin").count(how) for how in ("crash", "exit")] == [2, 2]
+    exit_is_a_death = hasattr(Request, "_worker_lost_info")  # Celery 5.3 acks such a task as failed, on any broker
+    site.until(lambda: survey(site) == (0, 0, 2 + exit_is_a_death), timeout_s=120)
+    assert [site.notes("begin").count(how) for how in ("crash", "exit")] == [2, 1 + exit_is_a_death]
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
