@@ -113,6 +113,8 @@ class VirtualLoop(BareLoop):
     def __init__(self, seed: int = 0, *, shuffle: bool = True) -> None:
         self.start = self.now = seeded_start(seed)
         """`time` returns `now`."""
+        self.current: asyncio.Handle | None = None
+        """The handle of the callback that runs."""
         self._ready: list[_Handle] = []
         self._timers: list[tuple[float, float, int, _Handle]] = []
         self._chance = random.Random(f"loop {seed}")
@@ -181,24 +183,29 @@ class VirtualLoop(BareLoop):
             else:
                 ready = self._jump(story)
             trace(_TURN.pack(self.now, len(ready)))
-            handles = iter(ready)
-            for handle in handles:
-                if handle.callback is None:
-                    continue
-                self._steps += 1
-                try:
-                    handle.context.run(handle.callback, *handle.args)
-                except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
-                    self.call_exception_handler({"message": "Exception in a callback", "exception": error})
-                if self._failure is not None or done():
-                    self._ready[:0] = handles  # the rest stays ready for a later run on the same loop
-                    break
+            self._take_turn(ready, done)
             at_once = self._steps - self._steps_before
             if self._steps > STEPS_MAX or at_once > STEPS_AT_ONE_TIME_MAX:
                 msg = f"{self._steps} steps, {at_once} of them at {self.now - self.start:.6f} s: the run runs away"
                 raise RunawayError(msg)
             if self._failure is not None:
                 raise self._failure
+
+    def _take_turn(self, ready: list[_Handle], done: Callable[[], bool]) -> None:
+        """Run these callbacks, until the run fails or is done."""
+        handles = iter(ready)
+        for handle in handles:
+            if handle.callback is None:
+                continue
+            self._steps += 1
+            self.current = handle
+            try:
+                handle.context.run(handle.callback, *handle.args)
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
+                self.call_exception_handler({"message": "Exception in a callback", "exception": error})
+            if self._failure is not None or done():
+                self._ready[:0] = handles  # the rest stays ready for a later run on the same loop
+                break
 
     def _jump(self, story: asyncio.Future[Any]) -> list[_Handle]:
         """Move the time to the next timer; returns all that are due then."""

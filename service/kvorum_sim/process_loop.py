@@ -23,6 +23,12 @@ def _wake(waiting: asyncio.Future[None]) -> None:
         waiting.set_result(None)
 
 
+def _unless_cancelled(handle: asyncio.Handle, callback: Callable[..., object], args: tuple[object, ...]) -> None:
+    """Run a callback that was held. As in asyncio, its handle can be cancelled until the callback has begun."""
+    if not handle.cancelled():
+        callback(*args)
+
+
 class ProcessLoop(BareLoop):
     """Runs the callbacks and tasks of one process on the virtual loop."""
 
@@ -133,10 +139,13 @@ class ProcessLoop(BareLoop):
 
     def now_or_held(self, callback: Callable[..., object], *args: object) -> None:
         """Run a callback now, or when the pause is over."""
-        self._run(callback, args)
+        if self.paused or self.blocked:
+            self._held.append((callback, args))
+        elif self.alive:
+            callback(*args)
 
     def _run(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
         if self.paused or self.blocked:
-            self._held.append((callback, args))
+            self._held.append((_unless_cancelled, (self._loop.current, callback, args)))
         elif self.alive:
             callback(*args)

@@ -179,6 +179,29 @@ def test_a_task_may_be_cancelled_while_its_process_is_paused() -> None:
     assert loop.run_until_complete(story())
 
 
+@pytest.mark.parametrize("cancelled", ["during the pause", "by an earlier callback"])
+def test_timer_that_was_due_in_a_pause_can_still_be_cancelled(cancelled):
+    """As on asyncio's loop, whose process was frozen. The other timers run."""
+    loop = VirtualLoop(seed=1)
+    process, rung = ProcessLoop(loop), []
+
+    async def story():
+        timer = process.call_later(2, rung.append, "cancelled")
+        process.call_later(3, rung.append, "kept")
+        if cancelled == "by an earlier callback":
+            process.call_later(1, timer.cancel)
+        process.paused = True
+        await asyncio.sleep(4)
+        if cancelled == "during the pause":
+            timer.cancel()
+        process.resume()
+        await asyncio.sleep(1)
+
+    loop.run_until_complete(story())
+
+    assert rung == ["kept"]
+
+
 def test_loop_starts_where_its_seed_says() -> None:
     """Some machines have just booted, and some have run for months."""
     starts = [VirtualLoop(seed).time() for seed in range(50)]
