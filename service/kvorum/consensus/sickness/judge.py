@@ -116,6 +116,8 @@ class Judge:
     def __init__(self) -> None:
         self._sickness: str | None = None
         self._is_aside = False
+        self._was_outpaced = False
+        """A majority was swifter at some time of this sickness."""
         self._hold_s = HOLD_S
         self._sick_until = -inf
         self._attempts = 0
@@ -136,6 +138,7 @@ class Judge:
         symptom = _symptom(facts)
         if symptom is not None:
             self._note_symptom(now, symptom)
+            self._was_outpaced |= facts.is_cut_off or len(_swifter(facts, symptom)) >= facts.quorum
         elif now >= self._sick_until:
             self._sickness = None
         self._is_aside = self._steps_aside(facts, symptom)
@@ -150,7 +153,7 @@ class Judge:
 
     def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
         """Whether a majority is better off than this node. Once it is aside, a peer's slow moment changes nothing."""
-        if self._sickness is None or facts.leads:
+        if self._sickness is None or facts.leads or not self._was_outpaced:
             return False
         if facts.is_cut_off:
             return True
@@ -172,7 +175,7 @@ class Judge:
         if self._sickness is None:
             is_relapse = now - self._sick_until < RELAPSE_S
             self._hold_s = min(2 * self._hold_s, HOLD_S_MAX) if is_relapse else HOLD_S
-            self._attempts = 0
+            self._attempts, self._was_outpaced = 0, False
             self._rounds *= now - self._transferred_at < ROUNDS_S
             until = max(self._patient_until.get(symptom, -inf), now + self._patience_s(now, symptom))
             self._leads_on_until = self._patient_until[symptom] = until

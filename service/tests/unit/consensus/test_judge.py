@@ -75,6 +75,15 @@ COURSES = {
     "returns when it is needed": [(0, SICK, True), (1, facts(WELL), False), (2, SICK, True)],
     "stays through a peer's slow moment": [(0, SICK, True), (1, facts(SLOW, WELL), True)],
     "of nodes that recover together none stays": [(0, SICK, True), (1, facts(RECOVERING, RECOVERING, slow={}), False)],
+    "the end of a symptom sends nobody away": [(0, facts(SLOW, WELL), False), (1, facts(SLOW, SLOW), False)],
+    "nor does it after an earlier sickness": [
+        (0, SICK, True),
+        (7, CURED, False),
+        (8, facts(SLOW, WELL), False),
+        (9, CURED, False),
+    ],
+    "a leader that has handed over rests": [(0, replace(SICK, leads=True), False), (1, CURED, True)],
+    "so does a node that was cut off": [(0, CASES["cut off"][0], True), (1, CURED, True)],
 }
 
 
