@@ -42,6 +42,8 @@ PAUSE_S: Final = 1.0
 """The longest that a call or an event may take while a majority is healthy."""
 LONG_PAUSE_S: Final = 2.0
 """The same if the sick node has fallen silent, or is sick and well by turns."""
+SLOW_TRANSFER_S: Final = 4 * sicknesses.LINK_S
+"""Two round trips over slow links. A sick follower may send a call to a sick leader that is just handing over."""
 NOTICED_S: Final = dict.fromkeys(sicknesses.ALL, 2.0) | dict.fromkeys(sicknesses.SLOW, 3.0) | {"slow links": 4.0}
 """After this time the sick node has stepped aside, and calls and events are quick again."""
 QUICK_S: Final = 0.09
@@ -124,6 +126,8 @@ class Story:
         """Leadership leaves the sick nodes once, and calls are soon as quick as before."""
         world, began, elections = self._world, self._world.now(), self._world.elections
         pause_s = LONG_PAUSE_S if sickness in sicknesses.SILENT else PAUSE_S
+        if sickness == "slow links" and len(nodes) > 1:
+            pause_s += SLOW_TRANSFER_S
         moves = int(self._leader() in nodes)
         self._begin(f"{sickness} at {nodes}", may_step_aside=nodes)
 
