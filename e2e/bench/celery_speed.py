@@ -6,7 +6,6 @@ single tasks, fills the queue while the worker does not consume, and times the w
 Then kvorum alone has two more rows: eight idle workers, and a killed one. Needs `redis-server` on PATH.
 """
 
-import ctypes
 import statistics
 import time
 from collections import Counter
@@ -22,7 +21,6 @@ from bench.verdicts import at_most
 from kvorum_client.celery._stored import LEASE_S
 
 COMMITS: Final = "commits"
-SET_CHILD_SUBREAPER: Final = 36
 REST_S: Final = 1.5
 """For the last acknowledgements, and for a worker to stop consuming."""
 
@@ -116,7 +114,6 @@ def add_options(parser: Parser) -> None:
 def run(harness: Harness) -> None:
     """Measure and judge."""
     options, folder = harness.options, harness.folder
-    ctypes.CDLL(None).prctl(SET_CHILD_SUBREAPER, 1)  # else the children of a killed worker count as other programs
     cluster, redis = harness.enter(Kvorum(folder)), harness.enter(Redis(folder, nodes=1))
     with Site(cluster.url, folder / "ours") as site, Site(f"redis://{redis.leader}/0", folder / "theirs") as other:
         site.staff(1)

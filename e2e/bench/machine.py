@@ -1,6 +1,7 @@
 """What figures depend on: the hardware, the commit, and the CPU time that other programs take. Linux only."""
 
 import contextlib
+import ctypes
 import os
 import platform
 import re
@@ -21,6 +22,7 @@ INTERVAL_S: Final = 10.0
 FOREIGN_CORES_MAX: Final = {"before": 0.2, "during": 0.15, "worst": 0.5}
 """Before the run, on average during it, and in its worst interval."""
 _KERNEL_THREAD: Final = 0x00200000
+_SET_CHILD_SUBREAPER: Final = 36
 
 
 def describe(folder: Path) -> dict[str, Any]:
@@ -46,6 +48,11 @@ def commit() -> str:
     """The commit of this checkout, with "-dirty" if files were changed."""
     said = subprocess.getoutput(f"git -C '{ROOT}' describe --always --dirty --exclude '*' 2>/dev/null")
     return said or "unknown"
+
+
+def adopt_orphans() -> None:
+    """Keep a process among this one's descendants after its parent has ended, so that its CPU time is not foreign."""
+    ctypes.CDLL(None).prctl(_SET_CHILD_SUBREAPER, 1)
 
 
 def foreign_cpu_seconds(proc: Path = Path("/proc")) -> float:

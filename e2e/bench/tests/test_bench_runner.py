@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
 import sys
 from types import SimpleNamespace
 
@@ -100,3 +101,24 @@ def test_only_other_programs_count_as_foreign(tmp_path):
         (tmp_path / f"{pid}/stat").write_text(f"{pid} (a) b) S {parent} 0 0 0 0 {flags} 9 9 9 9 400 300 200 100 20 0\n")
 
     assert machine.foreign_cpu_seconds(tmp_path) == (10_000 - 4 * 1000) / os.sysconf("SC_CLK_TCK")
+
+
+LEAVES_AN_ORPHAN = """
+import os, runpy, subprocess
+from bench import machine, runner
+
+def main(_):
+    orphan = int(subprocess.check_output("sleep 60 >/dev/null & echo $!", shell=True))
+    print(orphan in machine.descendants(os.getpid()))
+    os.kill(orphan, 9)
+
+runner.main = main
+runpy.run_module("bench")
+"""
+
+
+def test_an_orphan_still_belongs_to_the_benchmark():
+    """Otherwise all CPU time of a killed worker's children would count as foreign at once."""
+    said = subprocess.check_output([sys.executable, "-c", LEAVES_AN_ORPHAN], cwd=machine.ROOT / "e2e", text=True)
+
+    assert said == "True\n"
