@@ -4,6 +4,8 @@ Time and peak memory of the tools that move a whole database, at two sizes, and 
 Starts three fresh nodes and SeaweedFS, and fills the nodes to each size in turn with values that compress by half.
 Backups are encrypted and taken from the leader. One client writes and reads there at a fixed rate, first alone and then
 during the save; latency counts from the moment at which a call was due.
+
+The bucket keeps its files in memory. On the nodes' disk, its writes would stall the syncs of their logs.
 """
 
 import argparse
@@ -11,6 +13,7 @@ import asyncio
 import random
 import shutil
 import sys
+import tempfile
 import time
 from collections.abc import Awaitable
 from pathlib import Path
@@ -31,7 +34,6 @@ from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 COMMIT_BYTES = 500_000
 CALLS_AT_ONCE = 16
 MEMORY_MIB_MAX = 300
-P99_RATIO_MAX = 2.0
 
 
 class Bench:
@@ -112,6 +114,7 @@ def add_options(parser: Parser) -> None:
     parser.number("--rate", 200, "the client's calls a second")
     parser.number("--settle", 20.0, "seconds of rest after filling", zero=True)
     parser.number("--usual", 20.0, "seconds in which the client runs alone")
+    parser.add_argument("--bucket-dir", default="/dev/shm", help="parent of the bucket's files (default: %(default)s)")
 
 
 def run(harness: Harness) -> None:
@@ -119,7 +122,8 @@ def run(harness: Harness) -> None:
     small, large = harness.options.sizes
     if WEED is None or small <= 0:
         raise BenchError(MISSING if WEED is None else "--sizes must be positive")
-    weed = Weed(harness.folder / "weed")
+    bucket_folder = harness.enter(tempfile.TemporaryDirectory(prefix="kvorum-bench-", dir=harness.options.bucket_dir))
+    weed = Weed(Path(bucket_folder, "weed"))
     bench = Bench(harness.enter(Kvorum(harness.folder)), weed, harness.folder, harness.options)
     harness.figures |= {"costs": bench.costs, "p99_ms": bench.p99_ms}
     try:
@@ -135,5 +139,6 @@ def run(harness: Harness) -> None:
             at_most(f"{tool}: peak MiB", max(first.peak_mib, second.peak_mib), MEMORY_MIB_MAX),
         ]
     for size, (usual, during) in zip((small, large), bench.p99_ms, strict=True):
-        title = f"p99 in ms at {size:g} GB, during the save / alone"
-        harness.verdicts.append(at_most(title, harness.ratio(title, [during], [usual]), P99_RATIO_MAX))
+        title = f"p99 in ms at {size:g} GB, during the save"
+        harness.ratio(f"{title} / alone", [during], [usual])  # no guard: the p99 alone varies fivefold between runs
+        harness.verdicts.append(guards.BACKUP_P99_MS.judge(title, during))
