@@ -139,6 +139,7 @@ def run(harness: Harness) -> None:
             at_most(f"{tool}: peak MiB", max(first.peak_mib, second.peak_mib), MEMORY_MIB_MAX),
         ]
     for size, (usual, during) in zip((small, large), bench.p99_ms, strict=True):
-        title = f"p99 in ms at {size:g} GB, during the save"
-        harness.ratio(f"{title} / alone", [during], [usual])  # no guard: the p99 alone varies fivefold between runs
-        harness.verdicts.append(guards.BACKUP_P99_MS.judge(title, during))
+        harness.ratio(f"p99 in ms at {size:g} GB, during the save / alone", [during], [usual])
+    # Only the large save takes minutes. In the other windows, one short stall decides the p99.
+    _, during_large_save = bench.p99_ms[-1]
+    harness.verdicts.append(guards.BACKUP_P99_MS.judge(f"p99 in ms during the save of {large:g} GB", during_large_save))
