@@ -79,9 +79,4 @@ COMMIT_RATE: Final = _floor(1.0)
 
 # The benchmarks without a published figure
 ARCHIVED_RATE: Final = _floor(0.88)
-BACKUP_TIME_GROWTH: Final = _ceiling(1.51)  # from 0.78
-BACKUP_P99_MS: Final = _ceiling(37.5)  # from 36.7
-RATE_BESIDE_CONSOLES: Final = _floor(0.95)
-ENDURANCE_P99_MS: Final = _ceiling(56)  # from 27
 IDLE_PERCENT: Final = _ceiling(1.2 * SLOWER_PROCESSOR)
-JOB_WAY_IN_WRITES: Final = _ceiling(2.7)

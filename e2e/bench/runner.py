@@ -32,10 +32,9 @@ Result = dict[str, Any]
 """What `--json` keeps."""
 
 NAMES: Final = (
-    "against", "archive", "backups", "cache-bounds", "cache-speed", "celery-faults", "celery-soak", "celery-speed",
-    "clear", "console", "endurance", "failover", "false-alarms", "fleet", "idle", "job-queue", "job-queue-soak",
-    "moments", "prices", "programs", "read-scaling", "restart", "sick", "sockets", "steady", "tasks", "tasks-soak",
-    "used-store",
+    "against", "archive", "cache-bounds", "cache-speed", "celery-faults", "celery-soak", "celery-speed", "clear",
+    "failover", "false-alarms", "fleet", "idle", "job-queue-soak", "moments", "prices", "programs", "read-scaling",
+    "restart", "sick", "sockets", "steady", "tasks", "tasks-soak",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 

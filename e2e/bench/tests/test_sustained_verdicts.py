@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench import downtime, endurance, runner
+from bench import downtime, runner
 from bench.steady_verdicts import judge
 
 
@@ -91,20 +91,6 @@ def test_a_large_store_is_compared_with_a_smaller_one_and_not_with_its_etcd():
 def test_no_counted_writes_are_no_success():
     """Data in a memory file system reaches no disk."""
     assert len(_failed([_run("light", written_mb_s=0), _run("light", "etcd", written_mb_s=0)])) == 1
-
-
-@pytest.mark.parametrize(
-    ("figures", "failed"),
-    [({"p99_ms": 72, "written_mb_s": 5.43}, []), ({"p99_ms": 73}, ["median"]), ({"written_mb_s": 5.45}, ["bytes"])],
-)
-def test_endurance_judges_latency_and_bytes_written(figures, failed):
-    """2,000 writes of 272 bytes a second allow 5.44 MB at ten bytes for one."""
-    endurance.add_options(parser := runner.Parser("endurance", ""))
-    options = parser.parse_args(["--sample-seconds", "30", "--amplification", "10"])
-
-    verdicts = endurance.judge(_run("paced", **figures)["windows"], 2000, options)
-
-    assert [verdict.criterion.split()[0] for verdict in verdicts if not verdict.ok] == failed
 
 
 @pytest.mark.parametrize(

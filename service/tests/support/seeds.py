@@ -12,8 +12,6 @@ import pytest
 
 from kvorum_sim.loop import seeded_start
 
-CONDITIONS = "KVORUM_TEST_CONDITIONS"
-"""Set by .ci/conditions, to the words that call it."""
 OPTIONS_OF_TESTS = re.compile(r"KVORUM_(E2E$|TEST_|MODEL_EXAMPLES)")
 
 _seed = ""
@@ -41,8 +39,6 @@ def _command(config: pytest.Config, test: str) -> str:
     words = ["".join([place, *rest]), f"--clock-seed={config.getoption('clock_seed')}"]
     if (seed := config.getoption("randomly_seed", None)) is not None:
         words.append(f"--randomly-seed={seed}")
-    if CONDITIONS in os.environ:
-        return f"{os.environ[CONDITIONS]} {shlex.join(words)}"
     words += [f"--override-ini={each}" for each in config.getoption("override_ini") or () if "strict" not in each]
     python = Path(sys.executable)
     if python.is_relative_to(config.invocation_params.dir):

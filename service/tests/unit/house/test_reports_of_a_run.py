@@ -135,14 +135,3 @@ def test_printed_command_repeats_a_failure(project, monkeypatch):
 
     assert "1 failed in" in again
     assert re.search(r"drew \d.*", again)[0] == re.search(r"drew \d.*", str(first.stdout))[0]
-
-
-@pytest.mark.slow
-def test_printed_command_names_the_conditions(project, monkeypatch):
-    """Under .ci/conditions, that script repeats the test."""
-    project.makepyfile(test_one="def test_it(): assert False")
-    monkeypatch.setenv("KVORUM_TEST_CONDITIONS", ".ci/conditions user")
-
-    lines = project.runpytest("--randomly-seed=7").outlines
-
-    assert lines[-2] == ".ci/conditions user test_one.py::test_it --clock-seed=0 --randomly-seed=7"
