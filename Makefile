@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests conditions frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart guards sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -81,12 +81,6 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 
 release-check: ## run CI and the checks that are too long for CI; PARTS=--list
 	@.ci/release $(PARTS)
-
-# RUN is all, user, shell, container, or conditions with commas between them. CORE is the core for one-core.
-RUN ?= all
-
-conditions: ## run all tests in a fresh clone, as on other machines; needs root; RUN=--help
-	@$(PYTHON) .ci/conditions $(if $(CORE),--core=$(CORE)) $(RUN) $(TESTS)
 
 ##@ Tests with other libraries, languages and releases
 
@@ -211,9 +205,6 @@ fleet: $(READY) ## measure hundreds of programs, and twice as much load as fits;
 false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader; ALARMS=--help
 	@$(MEASURE) false-alarms $(ALARMS)
 
-queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
-	@$(MEASURE) job-queue $(QUEUE)
-
 tasks: $(READY) ## measure a worker beside Celery and RQ on Redis; TASKS=--help
 	@$(MEASURE) tasks $(TASKS)
 
@@ -247,28 +238,27 @@ steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; ST
 	@$(NEED_C)
 	@$(MEASURE) steady $(STEADY)
 
-# Minutes of writes. ENDURANCE and RESTART are further options; --help lists them.
-MINUTES ?= 10
-
-endurance: $(READY) ## write for minutes at half of the maximum rate; sizes, rate, latency and bytes written are judged
-	@$(NEED_C)
-	@$(MEASURE) endurance --minutes $(MINUTES) $(ENDURANCE)
-
-restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready
+restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready; RESTART=--help
 	@$(NEED_C)
 	@$(MEASURE) restart $(RESTART)
 
+guards: restart archive ## run the benchmarks that have limits, but no published figure
+	@$(MEASURE) restart --downtime
+	@$(MEASURE) clear --keys 1000000
+	@$(MEASURE) idle
+
 ##@ Campaigns with faults
 
-# How many histories must count (2000 for a release), after how many minutes to give up, and a file for the report.
-SIM_SEEDS ?= 150
+# How many histories must count, the first seed, after how many minutes to give up, and a file for the report.
+SIM_SEEDS ?= 210
+SIM_FIRST ?= 0
 SIM_MINUTES ?=
 SIM_JSON ?=
 # The consensus algorithm to simulate: raft or paxos.
 ALGORITHM ?= raft
 
 sim: $(READY) ## simulate clusters with random faults and check everything
-	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.campaign --algorithm $(ALGORITHM) --seeds $(SIM_SEEDS) $(if $(SIM_MINUTES),--minutes $(SIM_MINUTES)) $(if $(SIM_JSON),--json $(SIM_JSON))
+	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.campaign --algorithm $(ALGORITHM) --seeds $(SIM_SEEDS) --first $(SIM_FIRST) $(if $(SIM_MINUTES),--minutes $(SIM_MINUTES)) $(if $(SIM_JSON),--json $(SIM_JSON))
 
 # Files for the report and the page, and further options: TEETH="--only quorum --all-layers".
 TEETH_JSON ?=

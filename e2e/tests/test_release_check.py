@@ -14,6 +14,7 @@ pytestmark = pytest.mark.needs("git")
 MAKEFILE = """
 Makefile: ;
 %:
+\t@echo $@ $(SIM_FIRST) $(SIM_SEEDS)
 \t@test $@ != "$$BROKEN"
 \t@test $@ != "$$WRITING" || touch forgotten
 """
@@ -33,21 +34,34 @@ class Checkout:
         (folder / "Makefile").write_text(MAKEFILE)
         (folder / ".gitignore").write_text("build/\n")
         self.run("git", "init")
-        self.commit()
+        self.commit({"service/kvorum/__init__.py": '__version__ = "0.9.0"'})
+        self.commit({"service/tests/releases/released.py": self.run("git", "rev-parse", "HEAD").stdout})
 
     def run(self, *command, **variables):
         shell = {"PATH": os.environ["PATH"], "HOME": str(self.folder.parent)} | variables
         return subprocess.run(command, cwd=self.folder, env=shell, capture_output=True, text=True, check=False)
 
-    def commit(self):
+    def commit(self, files):
+        """Returns the commit, as the results name it."""
+        for name, text in files.items():
+            (self.folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (self.folder / name).write_text(text)
         self.run("git", "add", ".")
         author = ["-c", "user.name=test", "-c", "user.email=test@example.com"]
         self.run("git", *author, "commit", "--allow-empty", "--message=next").check_returncode()
+        return self.run("git", "rev-parse", "--short=10", "HEAD").stdout.strip()
 
     def check(self, *parts, **variables):
-        """The exit status, and the parts after each verdict on the commit."""
-        done = self.run(".ci/release", *parts, **variables)
-        return done.returncode, dict(re.findall(r"^([a-z ]+) on [0-9a-f]+:? ?(.*)$", done.stdout, re.MULTILINE))
+        """The exit status, and the parts that have run."""
+        done = self.run(".ci/release", *parts, **{"KUBECONFIG": "unread"} | variables)
+        return done.returncode, re.findall(r"^(?:passed|FAILED) (\w+)", done.stdout, re.MULTILINE)
+
+    def parts_that_are(self, state):
+        return re.findall(rf"^(\w+) +{state}", self.run(".ci/release", "--status").stdout, re.MULTILINE)
+
+    def simulated(self):
+        """The first seed and the number of histories."""
+        return tuple(map(int, re.search(r": sim (\d+) (\d+)", self.run(".ci/release", "raft").stdout).groups()))
 
 
 @pytest.fixture
@@ -55,29 +69,71 @@ def checkout(tmp_path):
     return Checkout(tmp_path / "checkout")
 
 
-def test_calls_add_up_for_one_commit(checkout):
-    """The check can be spread over calls, and a new commit begins again."""
+def test_calls_add_up_and_run_nothing_twice(checkout):
+    """The simulator comes first."""
     first, *others = checkout.run(".ci/release", "--list").stdout.split()
 
-    assert checkout.check(first) == (0, {"not yet run": " ".join(others)})
-    assert checkout.check(*others, KUBECONFIG="unread") == (0, {"every part has passed": ""})
-    checkout.commit()
-    assert checkout.check(first) == (0, {"not yet run": " ".join(others)})
+    assert checkout.check(first) == (0, ["raft"])
+    assert checkout.check("--status") == (1, [])
+    assert checkout.check() == (0, others)
+    assert checkout.check() == checkout.check("--status") == (0, [])
+
+
+def test_repair_repeats_only_the_parts_that_it_can_affect(checkout):
+    """The other parts keep the commit on which they passed."""
+    first = checkout.commit({})
+    _, parts = checkout.check()
+
+    repair = checkout.commit({"helm/kvorum/values.yaml": "", "service/kvorum/raft/DESIGN.md": ""})
+    assert checkout.check() == (0, ["extended", "kubernetes", "ci"])
+    assert checkout.parts_that_are(f"passed on {repair}") == ["extended", "kubernetes", "ci"]
+
+    checkout.commit({"client/kvorum_client/celery/_channel.py": ""})
+    assert checkout.parts_that_are(f"passed on {first}") == ["raft", "paxos", "crash"]
+
+    checkout.commit({"service/kvorum/storage/new.py": ""})
+    assert checkout.parts_that_are("due") == parts
 
 
 def test_second_run_hides_no_failure(checkout):
-    """The later parts still run, and the commit keeps its failure."""
-    assert checkout.check(BROKEN="crash", KUBECONFIG="unread") == (1, {"failed": "crash"})
-    assert checkout.check("crash") == (0, {"failed": "crash"})
+    """The later parts still run, and the commit keeps its failure. The next commit must pass the part itself."""
+    assert checkout.check(BROKEN="crash")[0] == 1
+    assert checkout.check("crash") == (0, ["crash"])
+    assert checkout.check() == (1, [])
+    assert checkout.parts_that_are("failed") == ["crash"]
+
+    checkout.commit({})
+    assert checkout.check() == (0, ["crash"])
+
+
+def test_each_release_has_new_seeds_and_changed_consensus_gets_more(checkout):
+    """A repair meets the same seeds again."""
+    first, few = checkout.simulated()
+
+    checkout.commit({"service/kvorum/paxos/machine.py": ""})
+    assert checkout.simulated() == (first, 2000) != (first, few)
+
+    checkout.commit({"service/kvorum/__init__.py": '__version__ = "0.9.1-rc.1"'})
+    assert checkout.simulated()[0] == first + 100_000
 
 
 def test_scenarios_fail_without_a_cluster(checkout):
     """A part that did not run has not passed."""
-    assert checkout.check() == (1, {"failed": "kubernetes"})
+    assert checkout.check("kubernetes", KUBECONFIG="") == (1, ["kubernetes"])
+
+
+def test_variable_names_the_tool_that_starts_a_cluster(checkout):
+    """The cluster is ended after a failure too."""
+    tool = checkout.folder.parent / "the tool"
+    tool.write_text('#!/bin/sh\necho $1 >>"$HOME/calls"\ntest $1 != status\n')
+    tool.chmod(0o755)
+
+    assert checkout.run(".ci/e2e", KVORUM_E2E_CLUSTER_TOOL=str(tool), BROKEN="e2e").returncode
+    assert tool.with_name("calls").read_text().split() == ["status", "up", "env", "down"]
 
 
 def test_changed_checkout_gets_no_result(checkout):
     """That holds for a change during a part, and for one before the start."""
-    assert checkout.check("crash", WRITING="crash") == (2, {})
-    assert checkout.check("abuse") == (2, {})
-    assert not list(checkout.folder.glob("build/release/*/results"))
+    assert checkout.check("crash", WRITING="crash")[0] == 2
+    assert checkout.check("abuse") == (2, [])
+    assert checkout.parts_that_are("passed") == []

@@ -1,9 +1,9 @@
 """
 ``make sim``: plays many seeds on all processor cores, prints a summary line and writes a JSON report.
 
-One seed in fifty runs a second time and must give exactly the same trace. The run ends when enough histories are
-counted, or too many were not. It fails if a history failed, a trace differed, too many histories were inconclusive, or
-a rare state was never reached.
+Every third history has sick nodes. A seed that is a multiple of fifty runs twice, and must give exactly the same trace.
+The run ends when enough histories are counted, or too many were not. It fails if a history failed, a trace differed,
+too many histories were inconclusive, or a rare state was never reached.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from itertools import islice
+from itertools import count, filterfalse, islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -25,20 +25,20 @@ from kvorum.core.algorithms import DEFAULT
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.probes import FREQUENT, OF_CACHE, PROBES, missing
-from kvorum_sim.scenario import Verdict, examine, totals
+from kvorum_sim.scenario import Verdict, examine, is_seed_of_sick_nodes, totals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-SEEDS: Final = 150
-"""A few minutes on two cores."""
+SEEDS: Final = 210
+"""About ten minutes on two cores."""
 TWICE_EVERY: Final = 50
 """One seed in this many runs twice."""
 INCONCLUSIVE_MAX: Final = 0.05
 """Share of the histories that may be inconclusive; it is about a third of this."""
 INCONCLUSIVE_FREE: Final = 10
 """So many may be in any case, or a short run would fail by chance."""
-PROBES_FROM: Final = 1_000
+PROBES_FROM: Final = 1_400
 """A run with this many histories must have reached every probe; one with `SEEDS`, the frequent ones."""
 PROGRESS_S: Final = 10.0
 FAILURES_SHOWN: Final = 10
@@ -181,17 +181,23 @@ def commit() -> str:
     return found.stdout.strip()
 
 
+def chosen_seeds(first: int) -> Iterator[int]:
+    """Seeds from ``first`` on. Histories with sick nodes find the most faults, so every third seed is one of theirs."""
+    sick = filter(is_seed_of_sick_nodes, count(first))
+    others = filterfalse(is_seed_of_sick_nodes, count(first))
+    for seed in sick:
+        yield seed
+        yield from islice(others, 2)
+
+
 def _seeds(first: int, campaign: Campaign, end: float) -> Iterator[int]:
     """New seeds, and some of them a second time, until the run or its time is over."""
-    seed = first
-    waiting: list[int] = []
-    while time.monotonic() < end and not campaign.is_over:
-        if seed % TWICE_EVERY == TWICE_EVERY // 2 and waiting:
-            yield waiting.pop(0)
+    for seed in count(first) if campaign.cache else chosen_seeds(first):
+        if time.monotonic() >= end or campaign.is_over:
+            return
         yield seed
         if seed % TWICE_EVERY == 0:
-            waiting.append(seed)
-        seed += 1
+            yield seed
 
 
 def _take_ready(under_way: list[Any], campaign: Campaign) -> list[Any]:

@@ -194,9 +194,14 @@ def _faults_of_programs(seed: int) -> tuple[str, ...]:
     return tuple(sorted(kinds | {kind for kind in story.MEANWHILE if chance.random() < 0.5}))
 
 
+def is_seed_of_sick_nodes(seed: int) -> bool:
+    """Whether the seed's own history has sick nodes."""
+    return seed % SICK_EVERY == 10
+
+
 def _has_sick_nodes(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """By the seed's number, or for chosen kinds if one of them is an episode of sick nodes."""
-    return seed % SICK_EVERY == 10 if kinds is None else any(kind in sick_nodes.KINDS for kind in kinds)
+    return is_seed_of_sick_nodes(seed) if kinds is None else any(kind in sick_nodes.KINDS for kind in kinds)
 
 
 def _episodes(seed: int, *, short: bool) -> tuple[str, ...]:

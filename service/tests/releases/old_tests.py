@@ -21,12 +21,16 @@ from collections import Counter
 from pathlib import Path
 from typing import NamedTuple
 
+import pytest
+
 from tests.releases import old_tests_plugin, public_tests
 from tests.releases.released import EARLIER, HERE, ROOT, Release
 from tests.releases.write_surface import pinned
 
 PRODUCT = ("service/kvorum", "service/kvorum_sim", *(f"client/{name}" for name in public_tests.CLIENT))
 """The simulator imports the server's insides, so it must be of the same commit."""
+READS_PAGES = r'\.md"|support\.(reader|markdown)'
+"""Such a test runs the release's pages, which today's suites don't have."""
 
 
 class Suite(NamedTuple):
@@ -66,6 +70,19 @@ def assemble(release: Release, product: str, tree: Path) -> None:
         tutorial.write_text(tutorial.read_text().replace(f"\n{release}\n", f"\n{version}\n"))
 
 
+def only_grown(release: str, product: str, repository: Path = ROOT) -> set[str]:
+    """The test files of a commit that have lost no line since. Today's suites run all their tests."""
+
+    def git(*arguments: str) -> list[str]:
+        return subprocess.check_output(["git", *arguments], cwd=repository, text=True).splitlines()
+
+    changes = (line.split("\t") for line in git("diff", "--numstat", "--no-renames", release, product))
+    rewritten = {path for _, deleted, path in changes if deleted != "0"}
+    files = {path for path in git("ls-tree", "-r", "--name-only", release) if Path(path).match("test_*.py")}
+    of_pages = {line.removeprefix(f"{release}:") for line in git("grep", "-lE", READS_PAGES, release, "--", "*.py")}
+    return files - rewritten - of_pages
+
+
 def python_surface(release: Release) -> set[str]:
     facts = [fact for each in EARLIER[: EARLIER.index(release) + 1] for fact in pinned(each)]
     return {fact.removeprefix("python ") for fact in facts if fact.startswith("python ")}
@@ -83,7 +100,8 @@ def run(suite: Suite, tree: Path, tests: list[str]) -> None:
     command += ["--continue-on-collection-errors", "--quiet", "--tb=short", "--durations=10", *wanted]
     environment = os.environ | {"PYTHONPATH": f"{tree}/service{os.pathsep}{tree}/client"}
     code = subprocess.run(command, cwd=tree, env=environment, check=False).returncode
-    if code not in (0, 1):
+    has_nothing_to_repeat = code == pytest.ExitCode.NO_TESTS_COLLECTED and not tests
+    if code not in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED) and not has_nothing_to_repeat:
         sys.exit(f"pytest ended with code {code} before it had run {' '.join(wanted)}")
 
 
@@ -130,6 +148,10 @@ def main() -> None:
         tree = Path(folder).resolve()
         assemble(release, arguments.product, tree)
         plan = public_tests.left_out(tree, python_surface(release)) | {"listed": reasons}
+        if not arguments.tests:
+            with_differences = {test.partition("::")[0] for test in reasons}
+            repeated = only_grown(release.commit, arguments.product) - with_differences
+            plan["paths"] += [str(tree / file) for file in repeated]
         (tree / old_tests_plugin.PLAN).write_text(json.dumps(plan))
         (tree / old_tests_plugin.OUTCOMES).touch()
         for suite in SUITES:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
+
 import pytest
 
-from tests.releases.old_tests import complaints
+from tests.releases.old_tests import complaints, only_grown
 from tests.releases.public_tests import left_out, private_names
 
 PINNED = {"kvorum.connect", "kvorum.testing.LocalCluster"}
@@ -87,3 +89,20 @@ def test_guides_and_files_with_public_tests_are_collected(tmp_path):
 def test_failures_must_be_exactly_the_listed_ones(outcomes, is_whole, expected):
     """A run of some tests is judged by those alone."""
     assert complaints(outcomes, {"known": "a reason"}, is_whole=is_whole) == expected
+
+
+@pytest.mark.needs("git")
+def test_files_that_have_only_gained_lines_are_not_repeated(tmp_path):
+    """A changed or deleted file runs, and so does a guide's."""
+
+    def commit(**files):
+        for name, text in files.items():
+            (tmp_path / f"test_{name}.py").write_text(text)
+        for command in ("init", "add .", "-c user.name=test -c user.email=test@example.com commit --message=next"):
+            subprocess.run(["git", *command.split()], cwd=tmp_path, check=True)
+
+    commit(**dict.fromkeys(["same", "grown", "changed", "deleted"], "one\n"), guide='run("guide.md")')
+    (tmp_path / "test_deleted.py").unlink()
+    commit(grown="one\ntwo\n", changed="two\n")
+
+    assert only_grown("HEAD~", "HEAD", tmp_path) == {"test_same.py", "test_grown.py"}

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import random
 from functools import cache
+from itertools import islice
 from typing import TYPE_CHECKING
 
 import pytest
 
 from kvorum.storage.wal.sectors import SECTOR_BYTES
-from kvorum_sim import nemesis
-from kvorum_sim.campaign import INCONCLUSIVE_FREE, PROBES_FROM, SEEDS, Campaign
+from kvorum_sim import nemesis, sick_nodes
+from kvorum_sim.campaign import INCONCLUSIVE_FREE, PROBES_FROM, SEEDS, Campaign, chosen_seeds
 from kvorum_sim.disk import LogDisk, Shadow
 from kvorum_sim.filesystem import SimulatedFiles
 from kvorum_sim.probes import FREQUENT, PROBES
@@ -148,6 +149,16 @@ def test_shadow_restart_without_a_durable_entry_is_refused() -> None:
 
 
 # --- the campaign ----------------------------------------------------------------------------------------------------
+
+
+def test_third_of_a_campaign_has_sick_nodes() -> None:
+    """No seed comes twice, and the other kinds of history remain."""
+    seeds = set(islice(chosen_seeds(5000), 90))
+    drawn = [Scenario.drawn(seed) for seed in seeds]
+
+    assert (90, 5000) == (len(seeds), min(seeds))
+    assert 30 == sum(each.kinds[0] in sick_nodes.KINDS for each in drawn)
+    assert all(any(getattr(each, kind) for each in drawn) for kind in ("programs", "cache", "birth"))
 
 
 def test_campaign_run_with_failures_is_no_proof() -> None:
