@@ -1,9 +1,9 @@
 """
-The paths that modules had in 0.5.0, before they moved into rooms.
+The paths that modules had before they moved into rooms.
 
 Imports, pickles and dotted paths in settings still use them. A former path gives the very same module as the present
 one. Classes keep the former path as their ``__module__``, because dead letters, logs and pickles record it, and
-programs of 0.5.0 read those.
+programs of earlier releases read those.
 """
 
 from __future__ import annotations
@@ -38,11 +38,25 @@ _MOVES: Final = (  # the former package, the room, and the modules that moved
     (".database", ".database._aio", "mirror mirror_snapshot"),
     (".database", ".database._blocking", "blocking_mirror"),
 )
+_OF_BACKENDS: Final = {  # private, but the pickles or the tests of 0.8.0 name them
+    "_django_sessions": "backends._django.sessions",
+    "_entries": "backends._caches.durable.entries",
+    "_inbox": "backends._messages.inbox",
+    "_ledger": "backends._caches.durable.ledger",
+    "_lock": "backends._django.lock",
+    "_memory": "backends._caches.memory.entries",
+    "_patterns": "backends._django.patterns",
+    "_settings": "backends._base.settings",
+    "_space": "backends._base.store_space",
+    "_sweep": "backends._caches.durable.eviction",
+    "_sweeper": "backends._caches.durable.sweeper",
+    "_topics": "backends._messages.topics",
+}
 PRESENT_PATH: Final = {
     f"kvorum_client{package}.{name}": f"kvorum_client{room}.{name}"
     for package, room, names in _MOVES
     for name in names.split()
-}
+} | {f"kvorum_client.backends.{former}": f"kvorum_client.{present}" for former, present in _OF_BACKENDS.items()}
 
 
 def keep_former_paths() -> None:

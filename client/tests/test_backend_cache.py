@@ -16,9 +16,12 @@ import kvorum
 from kvorum.app.node import Node
 from kvorum.testing import LocalCluster
 from kvorum_client._toolkit import Inspector
-from kvorum_client.backends import _entries, _ledger, _sweep, _sweeper
-from kvorum_client.backends._entries import Entries
-from kvorum_client.backends._space import guess_space
+from kvorum_client.backends._base.session_keys import SessionName
+from kvorum_client.backends._base.store_space import guess_space
+from kvorum_client.backends._caches.durable import entries as durable
+from kvorum_client.backends._caches.durable import eviction, sweeper
+from kvorum_client.backends._caches.durable import ledger as ledgers
+from kvorum_client.backends._caches.durable.entries import Entries
 from kvorum_client.backends.cache import Cache, CacheStats
 from kvorum_client.backends.connection import Connection
 from kvorum_client.tuples import unpack
@@ -42,7 +45,7 @@ def store(monkeypatch):
         return said.figures, said.oldest_version
 
     monkeypatch.setattr(Inspector, "figures", figures)
-    monkeypatch.setattr(_sweeper, "OUTDATED_S", 0)
+    monkeypatch.setattr(sweeper, "OUTDATED_S", 0)
     return said
 
 
@@ -61,7 +64,7 @@ def requests_of(cache, monkeypatch):
 
 def meanwhile(monkeypatch, write):
     """Have another thread write once, when a sweep has chosen what to evict and has not committed yet."""
-    take_oldest, left = _ledger.Ledger.take_oldest, [write]
+    take_oldest, left = ledgers.Ledger.take_oldest, [write]
 
     async def raced(ledger, budget):
         taken = await take_oldest(ledger, budget)
@@ -70,7 +73,7 @@ def meanwhile(monkeypatch, write):
                 pool.submit(left.pop()).result()
         return taken
 
-    monkeypatch.setattr(_ledger.Ledger, "take_oldest", raced)
+    monkeypatch.setattr(ledgers.Ledger, "take_oldest", raced)
     return left
 
 
@@ -89,8 +92,8 @@ def test_the_oldest_entries_go_also_if_each_write_has_a_process_of_its_own(kvoru
     other.set("0", 1)
     keys = [*map(str, range(60))]
     for key in keys:
-        _sweeper._gauges.clear()
-        assert cache.set(key, bytes(1000))
+        sweeper._gauges.clear()
+        assert Cache(kvorum_db, **limit).set(key, bytes(1000))
     assert held(cache, keys) in (keys[-20:], keys[-21:])
     assert (kvorum_db.get("own"), other.get("0")) == (1, 1)
 
@@ -111,7 +114,7 @@ def test_overwritten_deleted_and_expired_entries_take_no_budget(kvorum_db, monke
 
 def test_a_value_beyond_a_limit_is_dropped_with_the_older_one(kvorum_db, monkeypatch):
     """It evicts nothing else."""
-    monkeypatch.setattr(_entries, "VALUE_BYTES_MAX", 9000)
+    monkeypatch.setattr(durable, "VALUE_BYTES_MAX", 9000)
     for cache in (Cache(kvorum_db, max_bytes=5000), Cache(kvorum_db, "unbounded")):
         assert [cache.set("other", 1), cache.set("key", 1), cache.set("key", bytes(10_000))] == [True, True, False]
         assert (held(cache, ["other", "key"]), cache.stats().dropped) == (["other"], 1)
@@ -129,7 +132,7 @@ def test_an_evicted_value_takes_its_chunks_along(kvorum_db):
 def test_what_an_earlier_release_clears_or_overwrites_heals(kvorum_db):
     """Such a process leaves the ledger as it is."""
     cache, keys = Cache(kvorum_db, max_entries=5), [*"abcdefghij"]
-    old, run = cache._entries.values, cache._connection.run
+    old, run = cache._entries.logic.values, cache._connection.run
     assert all(cache.set(key, 1) for key in keys[:5])
     run(old.clear())
     run(old.set_many({("a",): pickle.dumps(bytes(1_500_000))}))
@@ -146,8 +149,8 @@ def test_a_wrong_budget_is_named(kvorum_db, given):
 
 def test_writers_of_one_key_never_conflict_and_count_it_once(kvorum_db, monkeypatch):
     """Each write is made in one attempt."""
-    cache, notes, note = Cache(kvorum_db, max_entries=2), [], _entries.note
-    monkeypatch.setattr(_entries, "note", lambda *given, **options: notes.append(note(*given, **options)))
+    cache, notes, note = Cache(kvorum_db, max_entries=2), [], durable.note
+    monkeypatch.setattr(durable, "note", lambda *given, **options: notes.append(note(*given, **options)))
     cache.set("oldest", 1)
     with ThreadPoolExecutor(4) as pool:
         assert all(pool.map(lambda number: cache.set("hot", number), range(60)))
@@ -158,13 +161,13 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
     """Also after a lost state, and after writes as 0.6.0 makes them; pages are short, so no recount hides a drift."""
     chance, now, model = random.Random(1), [time.time()], {}
     monkeypatch.setattr(time, "time", lambda: now[0])
-    monkeypatch.setattr(_ledger, "PAGE", 4)
-    monkeypatch.setattr(_sweeper, "ROUNDS_MIN", 100)
-    monkeypatch.setattr(_entries, "TINY_BYTES", 0)
-    monkeypatch.setattr(_sweep, "TINY_BYTES", 0)
+    monkeypatch.setattr(ledgers, "PAGE", 4)
+    monkeypatch.setattr(sweeper, "ROUNDS_MIN", 100)
+    monkeypatch.setattr(durable, "TINY_BYTES", 0)
+    monkeypatch.setattr(eviction, "TINY_BYTES", 0)
     connection, book = Connection(kvorum_db), (kvorum_db / "c" / "ledger" / "").with_codec("bytes")
     old = connection.values("c")
-    entries = Entries(old, "", (8, math.inf), ("", re.compile("session")))
+    entries = Entries(old, "", (8, math.inf), ("", re.compile("session")), pickle)
     for _ in range(150):
         key, value = (str(chance.randrange(20)),), pickle.dumps(chance.randrange(10**9))
         until = chance.choice([math.inf, now[0] + 1000])
@@ -174,14 +177,14 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
                 model[key] = value, until
                 now[0] += 11
             case "add" if key in model:
-                assert not connection.run(entries.write({key: value}, until, exists=False))
+                assert not connection.run(entries.add(key, value, until))
             case "set" | "add":
                 assert connection.run(entries.set_many({key: value}, until)) == set()
                 model.pop(key, None)
                 model[key] = value, until
             case "touch" if connection.run(entries.touch(key, until)):
                 model[key] = model.pop(key)[0], until
-            case "incr" if total := connection.run(entries.increment(key, 10**9, pickle)):
+            case "incr" if total := connection.run(entries.increment(key, 10**9)):
                 model[key] = pickle.dumps(total), model.pop(key)[1]
             case "delete":
                 assert connection.run(entries.remove_many([key])) == bool(model.pop(key, None))
@@ -213,14 +216,14 @@ def test_a_node_s_volume_keeps_room(tmp_path, monkeypatch):
 def test_a_nearly_full_store_keeps_locks_and_cuts_a_budget_above_its_quota(kvorum_db, store):
     """At 70 % the cache must make room for its own writes, and at 76 % small entries are not worth evicting."""
     cache, keys = Cache(kvorum_db, max_bytes=10**9), [*map(str, range(12))]
-    entries, run = cache._entries, cache._connection.run
+    entries, run = cache._entries.logic, cache._connection.run
     store.figures, store.oldest_version = {"bytes": 0, "quota_bytes": 1_000_000}, 2**60
     assert all(cache.set(key, 1) and run(entries.touch((key,), math.inf)) for key in keys)
     assert cache.set("page", bytes(150_000))
     store.figures["bytes"] = 700_000
     run(entries._sweeper.sweep())
     assert cache.get("page") is None
-    assert all(run(entries.write({(f"lock{key}",): b"1"}, math.inf, exists=False)) for key in keys)
+    assert all(run(entries.add((f"lock{key}",), b"1", math.inf)) for key in keys)
     store.figures["bytes"] = 760_000
     run(entries._sweeper.sweep())
     assert all(run(entries.values.exists((f"lock{key}",))) for key in keys)
@@ -261,7 +264,7 @@ def test_crawlers_never_fill_the_quota_and_the_caches_take_writes_again(small_st
         assert cache.stats().dropped
         end = time.monotonic() + 200  # pytest's timeout does not end a thread
         while not cache.set("again", bytes(50_000)):
-            assert time.monotonic() < end, cache._entries._gauge
+            assert time.monotonic() < end, cache._entries.logic._gauge
             time.sleep(0.1)
 
     with ThreadPoolExecutor(3) as pool:
@@ -273,7 +276,7 @@ def test_crawlers_never_fill_the_quota_and_the_caches_take_writes_again(small_st
 def test_at_a_quota_that_others_have_filled_no_write_raises_or_leaves_an_older_value(small_store):
     """And the cache gives up its entries, also those of an earlier release."""
     cache = Cache(small_store)
-    entries, run = cache._entries, cache._connection.run
+    entries, run = cache._entries.logic, cache._connection.run
     assert all(cache.set(key, 1) for key in ("set", "touch", "incr", "delete", "idle"))
     run(entries.values.set_many({("of 0.6.0",): bytes(1000)}))
     entries._sweeper._strays = "", re.compile("session")
@@ -282,8 +285,8 @@ def test_at_a_quota_that_others_have_filled_no_write_raises_or_leaves_an_older_v
         [small_store.with_codec("bytes").set(number, CHANCE.randbytes(500_000)) for number in range(10_000)]
     entries._gauge.measured_at = math.inf  # no sweep evicts what the next calls are about
     assert not cache.set("set", 2)
-    assert not run(entries.write({("add",): b"1"}, math.inf, exists=False))
-    assert (run(entries.touch(("touch",), math.inf)), run(entries.increment(("incr",), 1, pickle))) == (False, 2)
+    assert not run(entries.add(("add",), b"1", math.inf))
+    assert (run(entries.touch(("touch",), math.inf)), run(entries.increment(("incr",), 1))) == (False, 2)
     assert cache.delete("delete")
     assert held(cache, ["set", "add", "touch", "incr", "delete", "idle"]) == ["idle"]
     run(entries._sweeper.sweep())
@@ -293,9 +296,9 @@ def test_at_a_quota_that_others_have_filled_no_write_raises_or_leaves_an_older_v
 def test_entries_tell_their_names_and_deadlines(kvorum_db):
     """A hashed key has no name, and a touch of a kept value leaves the ledger alone."""
     cache, until = Cache(kvorum_db), time.time() + 1000
-    entries, run = cache._entries, cache._connection.run
-    run(entries.set_many({("a1",): b"", ("a2",): b"", (b"a3",): b"", ("b",): b""}, math.inf, is_kept=True))
-    assert run(entries.touch(("a2",), until, is_kept=True))
+    entries, run = cache._entries.logic, cache._connection.run
+    run(entries.set_many({SessionName((key,)): b"" for key in ("a1", "a2", b"a3", "b")}, math.inf))
+    assert run(entries.touch(SessionName(("a2",)), until))
     assert [run(entries.deadline((key,))) for key in ("a1", "a2", "c")] == [math.inf, until, None]
     assert (run(entries.names("a")), run(entries.names(""))) == (["a1", "a2"], ["a1", "a2", "b"])
     assert (run(entries.exists(("b",))), run(entries.exists(("c",))), kvorum_db.count()) == (True, False, 4)
@@ -342,10 +345,10 @@ def test_the_guess_at_free_space(figures, refused_at, free, capacity):
 def test_a_store_that_others_have_filled_takes_every_kind_of_write(kvorum_db, store, figures):
     """With a quota and without one."""
     store.figures, cache = figures, Cache(kvorum_db)
-    entries, run = cache._entries, cache._connection.run
+    entries, run = cache._entries.logic, cache._connection.run
     assert all(cache.set(str(length), bytes(length)) for length in (10, 1000, 50_000))
-    assert run(entries.write({("count",): pickle.dumps(1)}, math.inf, exists=False))
-    assert [run(entries.increment(("count",), 1, pickle)) for _ in range(2)] == [2, 3]
+    assert run(entries.add(("count",), pickle.dumps(1), math.inf))
+    assert [run(entries.increment(("count",), 1)) for _ in range(2)] == [2, 3]
     assert run(entries.touch(("10",), math.inf))
     assert held(cache, ["10", "1000", "50000"]) == ["10", "1000", "50000"]
 
@@ -370,7 +373,7 @@ def test_a_flood_takes_a_part_of_the_free_space_and_throttles_go_on(kvorum_db, s
     assert kvorum_db.count(("kvorum.cache", "default", "value")) <= (24 if ttl is None else 52)
 
     store.oldest_version = cache._connection.run(cache._connection.db.client.get_read_version())
-    cache._connection.run(cache._entries._sweeper.sweep())
+    cache._connection.run(cache._entries.logic._sweeper.sweep())
     assert cache.set("after the retention", bytes(5000))
 
 
@@ -379,7 +382,7 @@ def test_a_large_cache_of_an_earlier_release_goes_before_new_entries_do(kvorum_d
     store.figures, connection = {"bytes": 9_000_000, "quota_bytes": 10_000_000}, Connection(kvorum_db)
     old, run = connection.values("c"), connection.run
     run(old.set_many({(f"old{number}",): bytes(10_000) for number in range(200)} | {("session",): bytes(10_000)}))
-    entries = Entries(old, "", (math.inf, math.inf), ("", re.compile("session")))
+    entries = Entries(old, "", (math.inf, math.inf), ("", re.compile("session")), pickle)
     assert run(entries.set_many({("throttle",): bytes(100)}, math.inf)) == set()
     for number in range(8):
         assert run(entries.set_many({(f"new{number}",): bytes(10_000)}, math.inf)) == set()
@@ -391,7 +394,7 @@ def test_a_large_cache_of_an_earlier_release_goes_before_new_entries_do(kvorum_d
 def test_the_requests_of_each_write(kvorum_db, monkeypatch):
     """A refused `add` commits nothing."""
     cache = Cache(kvorum_db)
-    entries, run = cache._entries, cache._connection.run
+    entries, run = cache._entries.logic, cache._connection.run
     cache.set("count", 1)
     entries._gauge.debt, entries._gauge.sweeps_at = 0, math.inf
     methods = requests_of(cache, monkeypatch)
@@ -401,11 +404,11 @@ def test_the_requests_of_each_write(kvorum_db, monkeypatch):
         run(work)
         return [*methods]
 
-    for is_kept in (False, True):
-        assert cost(entries.set_many({("a",): b"1", ("b",): b"2"}, math.inf, is_kept=is_kept)) == ["atomicCommit"]
-    assert cost(entries.write({("c",): b"1"}, math.inf, exists=False)) == ["getMany", "atomicCommit"]
-    assert cost(entries.write({("c",): b"2"}, math.inf, exists=False)) == ["getMany"]
-    assert cost(entries.increment(("count",), 1, pickle)) == ["getMany", "atomicCommit"]
+    for kind in (tuple, SessionName):
+        assert cost(entries.set_many({kind(["a"]): b"1", kind(["b"]): b"2"}, math.inf)) == ["atomicCommit"]
+    assert cost(entries.add(("c",), b"1", math.inf)) == ["getMany", "atomicCommit"]
+    assert cost(entries.add(("c",), b"2", math.inf)) == ["getMany"]
+    assert cost(entries.increment(("count",), 1)) == ["getMany", "atomicCommit"]
     assert cost(entries.touch(("count",), math.inf)) == ["getMany", "atomicCommit"]
 
 
@@ -414,16 +417,16 @@ def test_a_sweep_that_is_due_by_time_runs_in_the_background(kvorum_db, store, mo
     store.figures, cache = {"bytes": 0, "quota_bytes": 10_000_000}, Cache(kvorum_db)
     cache.set("page", bytes(200_000))
     store.figures["bytes"] = 8_000_000
-    cache._entries._gauge.debt = cache._entries._gauge.sweeps_at = 0
-    threads, sweep, is_swept = [], _sweeper.Sweeper.sweep, threading.Event()
+    cache._entries.logic._gauge.debt = cache._entries.logic._gauge.sweeps_at = 0
+    threads, sweep, is_swept = [], sweeper.Sweeper.sweep, threading.Event()
 
     async def noted(sweeper):
         await sweep(sweeper)
         threads.append(threading.current_thread())
         is_swept.set()
 
-    monkeypatch.setattr(_sweeper.Sweeper, "sweep", noted)
-    monkeypatch.setattr(_sweeper, "SWEEP_DELAY_S", 0)
+    monkeypatch.setattr(sweeper.Sweeper, "sweep", noted)
+    monkeypatch.setattr(sweeper, "SWEEP_DELAY_S", 0)
     assert cache.set("small", 1)
     assert is_swept.wait(60)
     assert (threading.current_thread() in threads, held(cache, ["page", "small"])) == (False, ["small"])
@@ -433,16 +436,16 @@ def test_a_writer_whose_sweep_loses_to_another_sweeps_again(kvorum_db, monkeypat
     """Else many writers would add entries faster than the winners evict them."""
     cache, other = Cache(kvorum_db, max_entries=10), Cache(kvorum_db, max_entries=1000)
     left = meanwhile(monkeypatch, lambda: other.set("other", 1))
-    cache._connection.run(cache._entries.set_many({(str(number),): b"" for number in range(50)}, math.inf))
+    cache._connection.run(cache._entries.logic.set_many({(str(number),): b"" for number in range(50)}, math.inf))
     assert (left, kvorum_db.count(("kvorum.cache", "default", "value"))) == ([], 10)
 
 
 def test_a_spared_row_hides_no_write_that_was_made_during_the_sweep(kvorum_db, monkeypatch):
     """A page replaces the placeholder of an `add`; the page is counted with its size, and is evicted in its turn."""
     cache, other = Cache(kvorum_db, max_bytes=20_000), Cache(kvorum_db)
-    other._entries._gauge.debt, other._entries._gauge.sweeps_at = 0, math.inf
+    other._entries.logic._gauge.debt, other._entries.logic._gauge.sweeps_at = 0, math.inf
     left = meanwhile(monkeypatch, lambda: other.set("report", bytes(10_000)))
-    assert cache._connection.run(cache._entries.write({("report",): b"1"}, math.inf, exists=False))
+    assert cache._connection.run(cache._entries.logic.add(("report",), b"1", math.inf))
     assert all(cache.set(str(number), bytes(5000)) for number in range(10))
     assert (left, cache.get("report")) == ([], None)
 
@@ -453,18 +456,18 @@ def test_an_imported_row_hides_no_later_write(kvorum_db):
         both = kvorum_db.with_codec("bytes"), other
         target, source = sorted(both, key=lambda db: Connection(db).run(Connection(db).db.client.get_read_version()))
         old = Cache(source)
-        assert old._connection.run(old._entries.write({("report",): b"1"}, math.inf, exists=False))
-        old._connection.run(old._entries._sweeper.sweep())
+        assert old._connection.run(old._entries.logic.add(("report",), b"1", math.inf))
+        old._connection.run(old._entries.logic._sweeper.sweep())
         target.set_many(dict(source.items()))
         cache = Cache(target, max_bytes=20_000)
-        cache._entries._gauge.sweeps_at = math.inf
+        cache._entries.logic._gauge.sweeps_at = math.inf
         assert all(cache.set(key, bytes(5000)) for key in ("report", *"abcdef"))
         assert held(cache, ["report", "f"]) == ["f"]
 
 
 def test_a_sweep_counts_all_rows_of_a_commit_that_fill_several_pages(kvorum_db, monkeypatch):
     """They have one version, so the first page does not show that others have done the rest."""
-    monkeypatch.setattr(_ledger, "PAGE", 50)
+    monkeypatch.setattr(ledgers, "PAGE", 50)
     cache, values = Cache(kvorum_db), {(str(number),): b"" for number in range(120)}
-    cache._connection.run(cache._entries.set_many(values, math.inf))
+    cache._connection.run(cache._entries.logic.set_many(values, math.inf))
     assert kvorum_db.count(("kvorum.cache", "default", "ledger", "", "entry")) == 120

@@ -292,7 +292,7 @@ class Flask(Pair):
     def left(self, cache, key):
         if cache is self.theirs:
             return steps_on_redis(self.redis, f"{self.prefix}{key}")
-        until = cache.cache._run(cache.cache._entries.deadline(_name(key)))
+        until = cache.cache._entries.deadline(_name(key))
         return 0 if until is None else steps(until - time.time())
 
     def forget(self, call):

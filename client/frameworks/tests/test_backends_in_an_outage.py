@@ -73,7 +73,7 @@ def test_flask_limiter_falls_back_and_no_further_request_waits(cluster, impatien
 
 def test_a_request_waits_once_for_its_session(cluster, impatient, monkeypatch):
     """Django's error report asks again. A session that lives on, as that of a websocket, recovers."""
-    monkeypatch.setattr("kvorum_client.backends._django_sessions.monotonic", lambda: 100)
+    monkeypatch.setattr("kvorum_client.backends._django.sessions.monotonic", lambda: 100)
     cache = KvorumCache(impatient, IGNORING)
     cache.get("n")  # the database outlasts the settings
     settings = {"BACKEND": f"{KvorumCache.__module__}.KvorumCache", "LOCATION": impatient}
@@ -86,6 +86,6 @@ def test_a_request_waits_once_for_its_session(cluster, impatient, monkeypatch):
                 with pytest.raises(kvorum.UnavailableError):
                     session.get("user")
         assert len(calls) == 1
-        monkeypatch.setattr("kvorum_client.backends._django_sessions.monotonic", lambda: 106)
+        monkeypatch.setattr("kvorum_client.backends._django.sessions.monotonic", lambda: 106)
         wait_for(lambda: cache.set_many({"n": 1}) == [] or None, "a write", cluster.nodes)
         assert session.load() == {}

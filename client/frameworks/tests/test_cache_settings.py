@@ -13,7 +13,8 @@ from django.core.cache import cache
 from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
-from kvorum_client.backends import _patterns, _settings
+from kvorum_client.backends._base.settings import warn_once
+from kvorum_client.backends._django import patterns
 from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache, SessionStore
 from tests.support.markdown import code
@@ -24,7 +25,7 @@ SECRET = "redis://:invented-secret@cache:6379/1"
 
 @pytest.fixture(autouse=True)
 def _fresh():
-    _settings.warn_once.cache_clear()
+    warn_once.cache_clear()
     with in_memory():
         yield
 
@@ -92,12 +93,12 @@ def test_keys_follows_the_reverse_key_function():
 
 def test_the_end_of_a_pattern_closes_a_set():
     """A backslash at the end stands for itself."""
-    assert [_patterns.Pattern("[\\]\\").matches(key) for key in ("]", "\\", "[")] == [True, True, False]
+    assert [patterns.Pattern("[\\]\\").matches(key) for key in ("]", "\\", "[")] == [True, True, False]
 
 
 def test_a_pattern_with_many_stars_ends():
     """A regular expression that backtracks would take years."""
-    assert not _patterns.Pattern("*a" * 30 + "b").matches("a" * 1000)
+    assert not patterns.Pattern("*a" * 30 + "b").matches("a" * 1000)
 
 
 def test_flask_understands_text(caplog):

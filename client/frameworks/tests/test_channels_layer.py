@@ -19,7 +19,7 @@ from django.test import override_settings
 import kvorum
 from kvorum.testing import LocalCluster
 from kvorum_client import Transaction, Watch
-from kvorum_client.backends._inbox import Inbox
+from kvorum_client.backends._messages.inbox import Inbox
 from kvorum_client.backends.channels import KvorumChannelLayer as Layer
 from kvorum_client.backends.connection import in_memory
 
@@ -527,7 +527,7 @@ async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch, caplog):
         await layer._process._outbox[-1].tried.wait()
         return waiting
 
-    monkeypatch.setattr("kvorum_client.backends._topics.BATCH_WRITES", 1)
+    monkeypatch.setattr("kvorum_client.backends._messages.topics.BATCH_WRITES", 1)
     monkeypatch.setattr(Transaction, "commit", commit)
     assert await layer._connection.arun(overload()) == 65
     assert "too many wait for the database" in caplog.text

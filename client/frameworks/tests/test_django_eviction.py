@@ -62,7 +62,7 @@ def test_many_added_values_and_one_large_call_keep_the_budget():
 
 def test_entries_of_an_earlier_release_are_read_and_evicted_but_its_sessions_stay():
     """They have no rows in the ledger."""
-    values, session = cache._entries.values, "django.contrib.sessions.cacheabc"
+    values, session = cache._entries.logic.values, "django.contrib.sessions.cacheabc"
     old = {(f":1:{key}",): pickle.dumps(bytes(300)) for key in (session, *range(120))}
     cache._connection.run(values.set_many(old, math.inf))
     assert cache.get("7") == bytes(300)

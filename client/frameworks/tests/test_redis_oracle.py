@@ -22,8 +22,8 @@ from frameworks.tests.redis_oracle import (
     steps,
 )
 from kvorum.testing import find_free_ports
-from kvorum_client.backends import _patterns
-from kvorum_client.backends._lock import CacheLock
+from kvorum_client.backends._django import patterns
+from kvorum_client.backends._django.lock import CacheLock
 from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache
 from kvorum_client.backends.flask import KvorumCache as FlaskCache
@@ -218,8 +218,8 @@ def plant_a_lost_timeout(patch):
 
 
 def plant_a_negating_bang(patch):
-    pattern = _patterns.Pattern
-    patch.setattr(_patterns, "Pattern", lambda text: pattern(text.replace("[!", "[^")))
+    pattern = patterns.Pattern
+    patch.setattr(patterns, "Pattern", lambda text: pattern(text.replace("[!", "[^")))
 
 
 def plant_a_replacing_extend(patch):

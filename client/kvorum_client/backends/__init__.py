@@ -1,5 +1,1 @@
-"""
-Back ends for frameworks: one module for each, which alone imports its framework.
-
-They use only the public client. `connection` runs their logic, and `values` stores values of any size.
-"""
+"""Back ends for frameworks: one public module for each. DESIGN.md describes the rooms behind them."""

@@ -7,9 +7,9 @@ import math
 import pickle
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client.backends._entries import CacheStats, Entries, budget
-from kvorum_client.backends._memory import MemoryEntries
-from kvorum_client.backends._settings import flag
+from kvorum_client._toolkit import keep_former_paths
+from kvorum_client.backends._base.settings import budget, flag
+from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.values import fitting
 from kvorum_client.toolkit import Seconds, ttl_of
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from kvorum_client.database import Database
 
 __all__ = ["Cache", "CacheStats"]
+
+keep_former_paths()
 
 
 class Cache:
@@ -40,36 +42,33 @@ class Cache:
         self._connection, self._name = Connection(db), name
         self._limits = budget("max_entries", max_entries), budget("max_bytes", max_bytes)
         self._is_in_memory = flag("in_memory", in_memory)
+        self._opened: BlockingCache | None = None
 
     @property
-    def _entries(self) -> Entries | MemoryEntries:
-        values = self._connection.values("kvorum.cache", self._name)
-        if self._is_in_memory:
-            return MemoryEntries(values.db, None, self._limits, pickle)
-        return Entries(values, "", self._limits, None)
+    def _entries(self) -> BlockingCache:
+        cache, values = self._opened, self._connection.values("kvorum.cache", self._name)
+        if cache is None or cache.setup.values is not values:  # tests exchange the database
+            setup = CacheSetup(values, self._limits, pickle, self._connection.run)
+            cache = self._opened = open_cache(setup, is_in_memory=self._is_in_memory)
+        return cache
 
     def get(self, key: str, default: Any = None) -> Any:
         """Return the value of a key, or ``default``."""
-        entries, name = self._entries, (fitting(key),)
-        answered = entries.try_get(name) if isinstance(entries, MemoryEntries) else ()
-        found = answered[0] if answered else self._connection.run(entries.get_many([name]))[0]
+        found = self._entries.get((fitting(key),))
         return default if found is None else pickle.loads(found)  # noqa: S301 - docs/python/cache.md says whom that trusts
 
     def set(self, key: str, value: Any, *, ttl: Seconds | None = None) -> bool:
         """Write a key. Returns False if the write was dropped; the key is then missing."""
         until = math.inf if ttl is None else wall() + ttl_of(ttl)
-        entries, name, pickled = self._entries, (fitting(key),), pickle.dumps(value, 5)
-        if isinstance(entries, MemoryEntries) and entries.try_set(name, pickled, until):
-            return True
-        return not self._connection.run(entries.set_many({name: pickled}, until))
+        return self._entries.set((fitting(key),), pickle.dumps(value, 5), until)
 
     def delete(self, key: str) -> bool:
         """Delete a key, and return whether it existed."""
-        return bool(self._connection.run(self._entries.remove_many([(fitting(key),)])))
+        return bool(self._entries.remove_many([(fitting(key),)]))
 
     def clear(self) -> None:
         """Delete all keys of this cache."""
-        self._connection.run(self._entries.clear())
+        self._entries.clear()
 
     def stats(self) -> CacheStats:
         """Return what this process has counted, without a request."""

@@ -12,9 +12,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, Transaction, WatchRange
-from kvorum_client.backends import _websocket_settings as settings
-from kvorum_client.backends._inbox import Inbox
-from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Batch, Heard, Topic, Topics, log
+from kvorum_client.backends._messages import settings
+from kvorum_client.backends._messages.inbox import Inbox
+from kvorum_client.backends._messages.topics import (
+    BYTES_PER_MINUTE,
+    MESSAGE_BYTES_MAX,
+    Batch,
+    Heard,
+    Topic,
+    Topics,
+    log,
+)
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
 from kvorum_client.toolkit import KEY_TTL, WATCH_WAIT_S, codec_named

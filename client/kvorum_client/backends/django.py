@@ -14,25 +14,24 @@ from __future__ import annotations
 import dataclasses
 import math
 import pickle
-import re
 import threading
 from functools import cached_property, partial
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.backends import _django_settings, _patterns
-from kvorum_client.backends._django_requests import run_in_request
-from kvorum_client.backends._django_sessions import SessionStore
-from kvorum_client.backends._entries import CacheStats, Entries
-from kvorum_client.backends._lock import CacheLock, LockError
-from kvorum_client.backends._memory import MemoryEntries
+from kvorum_client._toolkit import keep_former_paths
+from kvorum_client.backends._base.session_keys import DJANGO_CACHE, SessionName
+from kvorum_client.backends._base.settings import seconds, whole_number
+from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
+from kvorum_client.backends._django import patterns, settings
+from kvorum_client.backends._django.lock import CacheLock, LockError
+from kvorum_client.backends._django.requests import run_guarded, run_in_request
+from kvorum_client.backends._django.sessions import SessionStore
 from kvorum_client.backends._places import forget_settings, note_setting
-from kvorum_client.backends._settings import seconds, whole_number
-from kvorum_client.backends._tiers import SessionName, Tiers
-from kvorum_client.backends.breaker import OUTAGE, guarded
+from kvorum_client.backends.breaker import OUTAGE
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
-from kvorum_client.backends.values import Name, fitting
+from kvorum_client.backends.values import Name, Values, fitting
 from kvorum_idl._clock import wall
 
 with extra("django"):
@@ -41,14 +40,13 @@ with extra("django"):
     from django.core.signals import setting_changed
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable, Mapping
+    from collections.abc import Iterable, Mapping
 
 __all__ = ["KvorumCache", "LockError", "SessionStore"]
 
-T = TypeVar("T")
+keep_former_paths()
 
-_SESSION: Final = re.compile(r"django\.contrib\.sessions\.cache(?!d_db)")
-"""How Django's engine ``cache`` begins its keys."""
+_SESSION: Final = DJANGO_CACHE.pattern()
 
 
 def _pickled(value: Any) -> bytes:
@@ -87,56 +85,45 @@ class KvorumCache(BaseCache):
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
-        self._url = _django_settings.url_of(location)
-        options = _django_settings.options_of(params)
-        self._limits = _django_settings.limits_of(params, options)
-        self._is_in_memory = _django_settings.is_in_memory(options)
-        self._tiers: Tiers | None = None
-        self._ignores_outages = _django_settings.ignores_outages(options)
-        self._reverse_key = _django_settings.reverse_key_of(params)
-        self.default_timeout = _django_settings.timeout_of(params)
-        self.version = _django_settings.version_of(params)
+        self._url = settings.url_of(location)
+        options = settings.options_of(params)
+        self._limits = settings.limits_of(params, options)
+        self._is_in_memory = settings.is_in_memory(options)
+        self._opened: BlockingCache | None = None
+        self._ignores_outages = settings.ignores_outages(options)
+        self._reverse_key = settings.reverse_key_of(params)
+        self.default_timeout = settings.timeout_of(params)
+        self.version = settings.version_of(params)
         note_setting(self._url)
 
     @cached_property
     def _connection(self) -> Connection:
         """Opened by the first call: every command of manage.py makes the caches, also while an image is built."""
-        _django_settings.check_location(self._url)
+        settings.check_location(self._url)
         return Connection(self._url, pinned=False)
 
     @property
-    def _entries(self) -> Entries | Tiers:
-        if not self._is_in_memory:
-            return self._durable_entries()
-        db, scope = self._connection.values("django-cache").db, str(self.key_prefix)
-        if self._tiers is None or not self._tiers.memory.is_of(db, scope):  # tests exchange the database
-            self._tiers = Tiers(MemoryEntries(db, scope, self._limits, _CODEC), self._durable_entries)
-        return self._tiers
+    def _entries(self) -> BlockingCache:
+        cache, values = self._opened, self._connection.values(DJANGO_CACHE.subspace)
+        if cache is None or cache.setup.values is not values or cache.setup.scope != str(self.key_prefix):
+            cache = self._opened = open_cache(self._cache_setup(values), is_in_memory=self._is_in_memory)
+        return cache
 
-    def _entries_with(self, prefix: str | None) -> Entries | Tiers:
-        """In memory, each KEY_PREFIX is a cache of its own."""
-        if prefix is None or not self._is_in_memory:
-            return self._entries
-        db = self._connection.values("django-cache").db
-        return Tiers(MemoryEntries(db, str(prefix), self._limits, _CODEC), self._durable_entries)
-
-    def _durable_entries(self) -> Entries:
+    def _cache_setup(self, values: Values) -> CacheSetup:
+        run, ignored = (run_guarded, OUTAGE) if self._ignores_outages else (run_in_request, ())
         # With a KEY_FUNCTION, a stored key tells neither whose it is nor whether it is a session.
         strays = None if self.key_func is not default_key_func else (self.make_key(""), _SESSION)
-        return Entries(self._connection.values("django-cache"), str(self.key_prefix), self._limits, strays)
+        scope = str(self.key_prefix)
+        return CacheSetup(
+            values, self._limits, _CODEC, partial(run, self._connection), ignored, scope, _SESSION, strays
+        )
 
-    def _run(self, work: Coroutine[Any, Any, T], in_outage: T) -> T:
-        """``in_outage`` is the result then, with ``IGNORE_EXCEPTIONS``."""
-        if not self._ignores_outages:
-            return run_in_request(self._connection, work)
-        try:
-            return self._connection.run(guarded(self._connection.db.client, work))
-        except OUTAGE:
-            return in_outage
+    def _entries_with(self, prefix: str | None) -> BlockingCache:
+        return self._entries if prefix is None else self._entries.reaching(str(prefix))
 
     def _key(self, key: Any, version: int | None) -> Name:
         name = (fitting(self.make_and_validate_key(key, version=version)),)
-        return SessionName(name) if self._is_in_memory and _SESSION.match(str(key)) else name
+        return SessionName(name) if _SESSION.match(str(key)) else name
 
     def validate_key(self, key: Any) -> None:
         """Warn of a key that Memcached would refuse, as all of Django's caches do."""
@@ -152,22 +139,18 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """The value of a key, or ``default``."""
-        entries, name = self._entries, self._key(key, version)
-        answered = entries.try_get(name) if isinstance(entries, Tiers) else ()
-        missing: list[bytes | None] = [None]
-        found = answered[0] if answered else self._run(entries.get_many([name]), missing)[0]
+        found = self._entries.get(self._key(key, version))
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """Return a dict of the keys that exist and their values, from one snapshot."""
         keys = [*keys]
-        missing: list[bytes | None] = [None] * len(keys)
-        found = self._run(self._entries.get_many([self._key(key, version) for key in keys]), missing)
+        found = self._entries.get_many([self._key(key, version) for key in keys])
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Return whether a key exists."""
-        return self._run(self._entries.exists(self._key(key, version)), in_outage=False)
+        return self._entries.exists(self._key(key, version))
 
     def set(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None, *, nx: bool = False
@@ -175,13 +158,7 @@ class KvorumCache(BaseCache):
         """Write a key. With ``nx`` this is `add`, and returns what that does."""
         if nx:
             return self.add(key, value, timeout, version)
-        if not self._is_in_memory:
-            self.set_many({key: value}, timeout, version)
-            return None
-        entries, name = cast("Tiers", self._entries), self._key(key, version)
-        pickled, until = _pickled(value), self._until(timeout)
-        if not entries.try_set(name, pickled, until):
-            self._run(entries.set_many({name: pickled}, until), {name})
+        self._entries.set(self._key(key, version), _pickled(value), self._until(timeout))
         return None
 
     def set_many(
@@ -190,24 +167,16 @@ class KvorumCache(BaseCache):
         """Set several keys. Returns those that were dropped, or all if ``IGNORE_EXCEPTIONS`` hid an outage."""
         names = {key: self._key(key, version) for key in data}
         values = {names[key]: _pickled(value) for key, value in data.items()}
-        is_kept = all(_SESSION.match(str(key)) for key in data)
-        dropped = self._run(self._entries.set_many(values, self._until(timeout), is_kept=is_kept), {*values})
+        dropped = self._entries.set_many(values, self._until(timeout))
         return [key for key in data if names[key] in dropped]
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Atomically set a key if it does not exist, and return whether it was set."""
-        name, until = self._key(key, version), self._until(timeout)
-        values, is_kept = {name: _pickled(value)}, bool(_SESSION.match(str(key)))
-        if until <= wall():  # the value would end at once
-            return not self._run(self._entries.exists(name), in_outage=True)
-        return self._run(self._entries.write(values, until, exists=False, is_kept=is_kept), in_outage=False)
+        return self._entries.add(self._key(key, version), _pickled(value), self._until(timeout))
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a new timeout for a key, and return whether the key exists."""
-        until, is_kept = self._until(timeout), bool(_SESSION.match(str(key)))
-        if until <= wall():
-            return self.delete(key, version)
-        return self._run(self._entries.touch(self._key(key, version), until, is_kept=is_kept), in_outage=False)
+        return self._entries.touch(self._key(key, version), self._until(timeout))
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """
@@ -217,26 +186,24 @@ class KvorumCache(BaseCache):
         """
         if isinstance(delta, str):
             delta = whole_number("delta", delta)
-        if (total := self._run(self._entries.increment(self._key(key, version), delta, _CODEC), None)) is None:
+        if (total := self._entries.increment(self._key(key, version), delta)) is None:
             msg = f"Key '{key}' not found"
             raise ValueError(msg)
         return total
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         """Delete a key, and return whether it existed."""
-        return bool(self._run(self._entries.remove_many([self._key(key, version)]), 0))
+        return bool(self._entries.remove_many([self._key(key, version)]))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> int | None:
         """Delete keys, and return how many existed. Without keys the result is None, as Django requires."""
         names = [self._key(key, version) for key in keys]
-        return self._run(self._entries.remove_many(names), None) if names else None
+        return self._entries.remove_many(names) if names else None
 
     def clear(self) -> None:
         """Delete the keys of all caches at this URL, and nothing else: `SessionStore` keeps its sessions."""
-        self._run(self._entries.clear(), None)
-        if not self._is_in_memory and _django_settings.has_memory_cache_at(self._url):
-            db = self._connection.values("django-cache").db
-            self._run(MemoryEntries(db, None, self._limits, _CODEC).clear(), None)
+        has_memory = self._is_in_memory or settings.has_memory_cache_at(self._url)
+        open_cache(self._entries.setup, is_in_memory=has_memory).clear()  # a memory cache also clears the store
 
     def stats(self) -> CacheStats:
         """Return what this process has counted, without a request."""
@@ -246,20 +213,16 @@ class KvorumCache(BaseCache):
 
     def ttl(self, key: Any, version: int | None = None) -> int | None:
         """Return the seconds that a key has left: 0 if it is missing, and None if it has no timeout."""
-        until = self._run(self._entries.deadline(self._key(key, version)), None)
+        until = self._entries.deadline(self._key(key, version))
         if until is None:
             return 0
         return None if until == math.inf else round(until - wall())
 
     def _matching(self, pattern: str, version: int | None, prefix: str | None = None) -> list[str]:
-        entries = self._entries_with(prefix)
-        prefix = _patterns.escaped(str(self.key_prefix if prefix is None else prefix))
-        wanted = _patterns.Pattern(self.key_func(pattern, prefix, self.version if version is None else version))
-        names = self._run(entries.names(wanted.start), [])
-        if self._is_in_memory:  # its sessions are in the store
-            stored = self._run(self._durable_entries().names(wanted.start), [])
-            names = sorted({*names, *filter(_SESSION.search, stored)})
-        return [name for name in names if wanted.matches(name)]
+        cache = self._entries_with(prefix)
+        prefix = patterns.escaped(str(self.key_prefix if prefix is None else prefix))
+        wanted = patterns.Pattern(self.key_func(pattern, prefix, self.version if version is None else version))
+        return [name for name in cache.names(wanted.start) if wanted.matches(name)]
 
     def keys(self, search: str, version: int | None = None) -> list[str]:
         """Return the keys that match a pattern such as ``user:*``."""
@@ -280,9 +243,8 @@ class KvorumCache(BaseCache):
         """Delete the keys that match a pattern, and return how many there were."""
         keys = self._matching(pattern, version, prefix)
         names: list[Name] = [(key,) for key in keys]
-        if self._is_in_memory:
-            names += [SessionName((key,)) for key in keys if _SESSION.search(key)]
-        return self._run(self._entries_with(prefix).remove_many(names), 0)
+        names += [SessionName((key,)) for key in keys if _SESSION.search(key)]  # such a stored key can be either
+        return self._entries_with(prefix).remove_many(names) or 0
 
     def lock(
         self,

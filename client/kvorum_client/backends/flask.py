@@ -7,13 +7,13 @@ import dataclasses
 import math
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.backends import _flask_settings
-from kvorum_client.backends._entries import CacheStats, Entries
-from kvorum_client.backends._memory import MemoryEntries
-from kvorum_client.backends._settings import flag, seconds, whole_number
-from kvorum_client.backends._tiers import SessionName, Tiers
+from kvorum_client.backends._base.session_keys import FLASK_CACHE, SessionName
+from kvorum_client.backends._base.settings import flag, seconds, whole_number
+from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
 from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
@@ -30,9 +30,14 @@ if TYPE_CHECKING:
 
 __all__ = ["KvorumCache"]
 
+keep_former_paths()
+
 _T = TypeVar("_T")
 
 _NO_TIMEOUT: Final = (None, 0, -1)  # Redis's back end takes -1 for 0
+_SESSION: Final = FLASK_CACHE.pattern()
+_PREFIXES_KEPT: Final = 1000
+"""A function as ``key_prefix`` may give new prefixes without end."""
 _BEGAN_AT: Final = "_kvorum_began_at"
 
 
@@ -48,11 +53,14 @@ with contextlib.suppress(RuntimeError):  # before Flask 2.3, signals need an opt
 def _name(key: object) -> Name:
     """A number or a UUID is the same key as its text."""
     name = (fitting(key if isinstance(key, str) else f"{key}"),)
-    return SessionName(name) if _is_session(key) else name
+    return SessionName(name) if isinstance(key, str) and _SESSION.match(key) else name
 
 
-def _is_session(key: object) -> bool:
-    return isinstance(key, str) and key.startswith("session:")
+def _run_in_request(connection: Connection, work: Coroutine[Any, Any, _T]) -> _T:
+    """A request waits for an outage only once."""
+    if flask.has_request_context():
+        work = guarded(connection.db.client, work, since=flask.g.get(_BEGAN_AT, -math.inf))
+    return connection.run(work)
 
 
 def _in_seconds(setting: str, timeout: Any) -> Any:
@@ -86,6 +94,7 @@ class KvorumCache(BaseCache):
         self.key_prefix, self._connection = key_prefix, Connection(url)
         self._is_in_memory = flag("in_memory", in_memory)
         self._limits = _flask_settings.limits_of(threshold, max_bytes)
+        self._opened: dict[str, BlockingCache] = {}
 
     @classmethod
     def factory(cls, app: Any, config: dict[str, Any], args: list[Any], kwargs: dict[str, Any]) -> KvorumCache:  # noqa: ARG003
@@ -95,19 +104,17 @@ class KvorumCache(BaseCache):
         return cls(*args, **{name: config[key] for name, key in settings.items() if config.get(key)} | kwargs)
 
     @property
-    def _entries(self) -> Entries | Tiers:
+    def _entries(self) -> BlockingCache:
         prefix = self.key_prefix() if callable(self.key_prefix) else self.key_prefix
-        values = self._connection.values("flask-cache", prefix)
-        durable = partial(Entries, values, "", self._limits, None)
-        if self._is_in_memory:
-            return Tiers(MemoryEntries(values.db, None, self._limits, self.serializer), durable)
-        return durable()
-
-    def _run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """A request waits for an outage only once."""
-        if flask.has_request_context():
-            work = guarded(self._connection.db.client, work, since=flask.g.get(_BEGAN_AT, -math.inf))
-        return self._connection.run(work)
+        cache, values = self._opened.get(prefix), self._connection.values(FLASK_CACHE.subspace, prefix)
+        if cache is None or cache.setup.values is not values or cache.setup.codec is not self.serializer:
+            run = partial(_run_in_request, self._connection)
+            setup = CacheSetup(values, self._limits, self.serializer, run, sessions=_SESSION)
+            cache = open_cache(setup, is_in_memory=self._is_in_memory)
+            if len(self._opened) >= _PREFIXES_KEPT:
+                self._opened.clear()
+            self._opened[prefix] = cache
+        return cache
 
     def _until(self, timeout: Any) -> float:
         timeout = self._normalize_timeout(_in_seconds("timeout", timeout))
@@ -115,47 +122,39 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any) -> Any:
         """Return the value of a key, or None."""
-        entries = self._entries
-        answered = entries.try_get(_name(key)) if isinstance(entries, Tiers) else ()
-        return self._loaded(answered[0]) if answered else self.get_many(key)[0]
+        return self._loaded(self._entries.get(_name(key)))
 
     def _loaded(self, value: bytes | None) -> Any:
         return self.serializer.loads(value) if value else None  # empty: it could not be pickled
 
     def get_many(self, *keys: Any) -> list[Any]:
         """Return the values of keys, from one snapshot."""
-        found = self._run(self._entries.get_many([_name(key) for key in keys]))
+        found = self._entries.get_many([_name(key) for key in keys])
         return [self._loaded(value) for value in found]
 
     def has(self, key: Any) -> bool:
         """Return whether a key exists."""
-        return self._run(self._entries.exists(_name(key)))
+        return self._entries.exists(_name(key))
 
     def set(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Write a key. Returns False if the write was dropped."""
-        if not self._is_in_memory:
-            return bool(self.set_many({key: value}, timeout))
-        entries, name = cast("Tiers", self._entries), _name(key)
-        pickled, until = self.serializer.dumps(value) or b"", self._until(timeout)
-        return entries.try_set(name, pickled, until) or not self._run(entries.set_many({name: pickled}, until))
+        return self._entries.set(_name(key), self.serializer.dumps(value) or b"", self._until(timeout))
 
     def set_many(self, mapping: dict[Any, Any], timeout: Any = None) -> list[Any]:
         """Write keys, and return those that were not dropped."""
         values = {_name(key): self.serializer.dumps(value) or b"" for key, value in mapping.items()}
-        is_kept = all(_is_session(key) for key in mapping)
-        dropped = self._run(self._entries.set_many(values, self._until(timeout), is_kept=is_kept))
+        dropped = self._entries.set_many(values, self._until(timeout))
         return [key for key in mapping if _name(key) not in dropped]
 
     def add(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Atomically set a key if it does not exist, and return whether it was set."""
-        values, is_kept = {_name(key): self.serializer.dumps(value) or b""}, _is_session(key)
-        return self._run(self._entries.write(values, self._until(timeout), exists=False, is_kept=is_kept))
+        return self._entries.add(_name(key), self.serializer.dumps(value) or b"", self._until(timeout))
 
     def inc(self, key: Any, delta: Any = 1) -> Any:
         """Atomically add to a number, and return the sum. A missing key counts as 0, and gets no timeout."""
         if isinstance(delta, str):
             delta = whole_number("delta", delta)
-        return self._run(self._entries.increment(_name(key), delta, self.serializer, math.inf))
+        return self._entries.increment(_name(key), delta, math.inf)
 
     def dec(self, key: Any, delta: int = 1) -> Any:
         """The opposite of `inc`."""
@@ -163,16 +162,16 @@ class KvorumCache(BaseCache):
 
     def delete(self, key: Any) -> bool:
         """Delete a key, and return whether it existed."""
-        return bool(self._run(self._entries.remove_many([_name(key)])))
+        return bool(self._entries.remove_many([_name(key)]))
 
     def delete_many(self, *keys: Any) -> list[Any]:
         """Delete keys, and return them all."""
-        self._run(self._entries.remove_many([_name(key) for key in keys]))
+        self._entries.remove_many([_name(key) for key in keys])
         return [*keys]
 
     def clear(self) -> bool:
         """Delete all keys of this ``key_prefix``."""
-        self._run(self._entries.clear())
+        self._entries.clear()
         return True
 
     def stats(self) -> CacheStats:

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client import KvorumError
 from kvorum_client._toolkit import PAUSE_S_MAX
-from kvorum_client.backends import _websocket_settings as settings
-from kvorum_client.backends._inbox import Inbox
-from kvorum_client.backends._settings import flag
-from kvorum_client.backends._topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Batch, Heard, Topics, log
+from kvorum_client.backends._base.settings import flag
+from kvorum_client.backends._messages import settings
+from kvorum_client.backends._messages.inbox import Inbox
+from kvorum_client.backends._messages.topics import BYTES_PER_MINUTE, MESSAGE_BYTES_MAX, Batch, Heard, Topics, log
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
 from kvorum_client.database import AsyncDatabase, TooLargeError

@@ -67,7 +67,7 @@ PAGE: Final = {
     "Maintenance": {
         "verify": ("verify", "Compare the data of all members."),
         "space": ("space", "Show what takes the space of the store."),
-        "purge-results": ("space", "Delete Celery's old results."),
+        "purge-results": ("purge_results", "Delete Celery's old results."),
         "reclaim": ("wal", "Free the disk space of history that is past its retention."),
         "wal": ("wal", "A node's consensus log: inspect, repair, compact."),
         "version": ("commands", "Print kvorum's version."),

@@ -55,7 +55,7 @@ def test_every_module_of_a_release_gives_every_name_that_it_had(order):
     paths = order(path for path in NAMES if not path.startswith(NEED_A_FRAMEWORK))
     of_classes = {each.__module__ for name in kvorum.__all__ if inspect.isclass(each := getattr(kvorum, name))}
 
-    assert PRESENT_PATH.keys() - of_classes < set(paths)
+    assert {path for path in PRESENT_PATH if "._" not in path} - of_classes < set(paths)
     output([*TODAY.python, "-c", IMPORT_ALL, *(" ".join([path, *NAMES[path]]) for path in paths)])
 
 

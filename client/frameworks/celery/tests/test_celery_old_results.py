@@ -42,7 +42,7 @@ def test_only_old_results_of_ended_tasks_go(url, settings, monkeypatch):
 
     assert purge(url, "--older-than", "1h") == {"deleted": 0, "newer": 4, "undated": 1}
     with monkeypatch.context() as moved:
-        moved.setattr("kvorum.cli.space.wall", later.timestamp)
+        moved.setattr("kvorum.cli.purge_results.wall", later.timestamp)
         assert purge(url, "--older-than", "2h") == {"deleted": 3, "newer": 1, "undated": 1}
 
     states = [results.get_task_meta(name, cache=False)["status"] for name in ("a", "running", "new")]

@@ -13,7 +13,7 @@ import pytest
 import kvorum
 from kvorum.cache import forwarding
 from kvorum_client import KvorumClient, KvorumError
-from kvorum_client.backends._memory import MemoryEntries
+from kvorum_client.backends._caches.memory.entries import MemoryEntries
 from kvorum_client.toolkit import codec_named
 from kvorum_sim.world import World
 from tests.support.worlds import settled

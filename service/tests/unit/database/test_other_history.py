@@ -8,9 +8,10 @@ import random
 
 import pytest
 
+import kvorum
 from kvorum_client import FutureVersionError, HistoryGoneError, KvorumClient, WatchRange
 from kvorum_client._calls.points import VERSIONS_KEPT, Points
-from kvorum_client.backends._topics import Topics
+from kvorum_client.backends._messages.topics import Topics
 from tests.unit.database.simulation import simulated
 
 pytestmark = pytest.mark.slow
@@ -138,6 +139,100 @@ async def test_version_from_before_a_revert_is_refused_and_a_new_one_is_taken(si
         await db.watch(from_version=before).next(timeout=30)
     await db.set("new", 1)
     assert (await db.watch(from_version=after).next(timeout=30)).key == "new"
+
+
+async def inside_a_reply_of_changes(db, start):
+    async with db.watch(from_version=start) as changes:
+        await anext(changes)
+    return changes.version
+
+
+async def inside_a_reply_of_events(db, start):
+    async with db.client.watch(from_version=start) as events:
+        await anext(events)
+    return events.version
+
+
+async def of_an_event(db, start):
+    async with db.client.watch(from_version=start) as events:
+        return (await anext(events)).version
+
+
+async def of_a_poll(db, start):
+    async with db.client.watch(from_version=start) as watch:
+        _, version = await watch.poll(ALL, start, 10)
+    return version
+
+
+@pytest.mark.parametrize("take", [inside_a_reply_of_changes, inside_a_reply_of_events, of_an_event, of_a_poll])
+@simulated
+async def test_resumed_watch_notices_a_revert(site, take):
+    """Meanwhile another watch of its client passes the same version in the new history."""
+    copies, db = await site.copy_volumes(), site.connect("reader")
+    await write(site, UNDONE)
+    start = await db.client.get_read_version()
+    await write(site, UNDONE)
+    saved = await take(db, start)
+    await site.revert_volumes(copies)
+    async with db.watch() as other:
+        for number in range(3 * UNDONE):
+            await db.set("k", number)
+            await anext(other)
+
+    with pytest.raises(HistoryGoneError):
+        await db.watch(from_version=saved).next(timeout=30)
+
+
+@simulated
+async def test_closed_watch_knows_a_history_that_its_client_has_forgotten(site):
+    """So a program keeps the watch, and not the number."""
+    copies, db = await site.copy_volumes(), site.connect("reader")
+    async with db.watch() as changes:
+        await write(site, UNDONE)
+        await anext(changes)
+    await revert_unseen(site, copies, 3 * UNDONE)
+    await db.client.get_read_version()
+    db.client._caller.points = Points()
+
+    with pytest.raises(HistoryGoneError):
+        await db.watch(from_version=changes.version).next(timeout=30)
+
+
+@each_side
+@pytest.mark.parametrize("reverted", ["between two runs", "in the last call of the handler"])
+@simulated
+async def test_restarted_subscription_skips_nothing_after_a_revert(site, reverted, since):
+    """The manual's recipe "Resume after a restart". Each run has a new client."""
+
+    async def run(until, at_end=None):
+        seen = []
+
+        async def handle(tr, change):
+            seen.append((change.key, change.value))
+            if seen[-1] == until:
+                subscription.stop()
+                if at_end and seen.count(until) == 1:
+                    await at_end()
+
+        async with site.connect(f"reader at {site.world.now()}") as db:
+            subscription = kvorum.AsyncSubscription(db, "report", "price")
+            await asyncio.wait_for(subscription.run(handle), 100)
+        return seen
+
+    async def revert():
+        await site.revert_volumes(copies)
+        await write(site, since + 1, new)
+
+    kept, undone, new = ("price", "kept"), ("price", "undone"), ("price", "new")
+    await write(site, 1, kept)
+    first = asyncio.create_task(run((undone, UNDONE - 1), None if reverted == "between two runs" else revert))
+    copies = await copy_while_running(site)
+    await write(site, UNDONE, undone)
+    await first
+    if reverted == "between two runs":
+        await revert()
+
+    assert await run((new, since)) == [(new, number) for number in range(since + 1)]
 
 
 @simulated

@@ -47,9 +47,9 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # Whoever starts a task of Celery's broker keeps and cancels it; what it raises is logged.
         "client/kvorum_client/celery/_link.py",
         # Topics keeps its tasks, which end with the database; what they raise is logged or raised to the senders.
-        "client/kvorum_client/backends/_topics.py",
+        "client/kvorum_client/backends/_messages/topics.py",
         # A cache keeps each sweep in the background until it ends; the next write meets the sweep's errors too.
-        "client/kvorum_client/backends/_sweeper.py",
+        "client/kvorum_client/backends/_caches/durable/sweeper.py",
         # A simulated history awaits or cancels each of its programs and calls.
         "service/kvorum_sim/cache/episodes.py",
         "service/kvorum_sim/cache/programs.py",

@@ -11,7 +11,7 @@ import math
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
-from kvorum_client.backends._share import SMALL_BYTES, TINY_BYTES
+from kvorum_client.backends._caches.durable.budget import SMALL_BYTES, TINY_BYTES
 from kvorum_client.backends.values import _ttl_until
 from kvorum_client.database import Versionstamp
 from kvorum_client.tuples import pack, unpack
@@ -20,7 +20,7 @@ from kvorum_idl._clock import wall
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum_client.backends._share import Budget
+    from kvorum_client.backends._caches.durable.budget import Budget
     from kvorum_client.database import AsyncTransaction
 
 PAGE: Final = 200

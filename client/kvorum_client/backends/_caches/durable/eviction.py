@@ -6,14 +6,14 @@ import itertools
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client.backends._ledger import Ledger, size_of
-from kvorum_client.backends._share import SMALL_BYTES, TINY_BYTES
+from kvorum_client.backends._caches.durable.budget import SMALL_BYTES, TINY_BYTES
+from kvorum_client.backends._caches.durable.ledger import Ledger, size_of
 from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum_client.backends._share import Budget
+    from kvorum_client.backends._caches.durable.budget import Budget
     from kvorum_client.backends.values import Head, Name, Values
     from kvorum_client.database import AsyncTransaction
 

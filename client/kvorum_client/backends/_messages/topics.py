@@ -19,7 +19,7 @@ from typing import Any, Final, Self, TypeAlias, TypeVar
 
 from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, Watch, WatchRange
 from kvorum_client._toolkit import PAUSE_S, PAUSE_S_MAX, Inspector, Outage, new_after, outlasted
-from kvorum_client.backends._space import guess_space
+from kvorum_client.backends._base.store_space import guess_space
 from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
 from kvorum_client.toolkit import WATCH_WAIT_S
 from kvorum_idl._clock import monotonic

@@ -1,5 +1,5 @@
 """
-A cache in the leader's memory, with the methods of `_entries.Entries`.
+A cache in the leader's memory, with the methods of `CacheEntries`.
 
 The leader adds only to numbers in decimal digits. So the first increment of a pickled number replaces it with its
 digits, and a read turns digits back into the form of the back end.
@@ -14,7 +14,7 @@ import weakref
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._toolkit import cache_calls, requests_of
-from kvorum_client.backends._entries import CacheStats
+from kvorum_client.backends._caches.durable.sweeper import CacheStats
 from kvorum_client.errors import KvorumError
 from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
 from kvorum_idl._clock import patched_wall_ms, wall
@@ -84,34 +84,8 @@ class MemoryEntries:
         self._name = db.space.prefix if scope is None else db.space.pack((scope,))
         max_entries, max_bytes = (None if limit >= COUNTER_LIMIT else int(limit) for limit in limits)
         self._budget = {"max_entries": max_entries, "max_bytes": max_bytes}
-        self._requests = requests_of(self._name, max_bytes, max_entries)
+        self.requests = requests_of(self._name, max_bytes, max_entries)
         self.stats = _stats.setdefault(db.client, {}).setdefault(self._name, CacheStats())
-
-    def is_of(self, db: AsyncDatabase, scope: str | None) -> bool:
-        """Whether it was made with these arguments."""
-        return self.db is db and self._scope == scope
-
-    # --- the usual calls of a blocking caller, without a coroutine ----------------------------------------------------
-
-    def try_get(self, name: Name) -> tuple[bytes | None, ...]:
-        """The value or None, in a tuple. An empty tuple asks for `get_many`."""
-        found = () if patched_wall_ms() else cache_calls(self.db.client).try_get(self._requests, _key(name))
-        if not found:
-            return ()
-        if found[0] is None:
-            self.stats.misses += 1
-            return found
-        self.stats.hits += 1
-        return (self._in_own_form(found[0]),)
-
-    def try_set(self, name: Name, value: bytes, until: float) -> bool:
-        """Write a value. False asks for `set_many`."""
-        if patched_wall_ms() or until <= wall():
-            return False
-        evicted = cache_calls(self.db.client).try_set(self._requests, _key(name), value, _ttl_ms(until))
-        if evicted:
-            self.stats.evictions += evicted[0]
-        return bool(evicted)
 
     # --- reading ------------------------------------------------------------------------------------------------------
 
@@ -125,7 +99,7 @@ class MemoryEntries:
         while len(values) < len(names):
             keys = [*map(_key, names[len(values) : len(values) + KEYS_MAX])]
             reply = await self._read("cacheGet", keys=keys)
-            values += [self._in_own_form(found.value) if found.found else None for found in reply.results]
+            values += [self.in_own_form(found.value) if found.found else None for found in reply.results]
         misses = values.count(None)
         self.stats.misses += misses
         self.stats.hits += len(values) - misses
@@ -190,16 +164,12 @@ class MemoryEntries:
         if len(value) > VALUE_BYTES_MAX:
             self._count_dropped(1)
             return False
-        if until <= wall():
-            return not await self.exists(name)
         reply = await self._write("ADD", [name], values=[value], ttl_ms=_ttl_ms(until))
         self._count_dropped(len(reply.dropped or ()))
         return bool(reply.changed)
 
     async def touch(self, name: Name, until: float) -> bool:
         """Give a value another deadline; returns whether there is one."""
-        if until <= wall():
-            return bool(await self.remove_many([name]))
         return bool((await self._write("TOUCH", [name], ttl_ms=_ttl_ms(until))).changed)
 
     async def remove_many(self, names: Sequence[Name]) -> int:
@@ -251,7 +221,8 @@ class MemoryEntries:
         self._count_dropped(len(reply.dropped or ()))
         return bool(reply.changed or reply.dropped), total
 
-    def _in_own_form(self, value: bytes) -> bytes:
+    def in_own_form(self, value: bytes) -> bytes:
+        """A stored value as the back end's codec reads it."""
         own: bytes = self._codec.dumps(int(value)) if _DIGITS.fullmatch(value) else value
         return own
 

@@ -10,8 +10,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvorum_client._toolkit import hide_secrets
-from kvorum_client.backends._entries import budget
-from kvorum_client.backends._settings import flag, is_unset, means_none, seconds, warn_once, whole_number
+from kvorum_client.backends._base.settings import budget, flag, is_unset, means_none, seconds, warn_once, whole_number
 from kvorum_client.backends.extras import extra
 from kvorum_client.toolkit import check_url
 

@@ -7,7 +7,8 @@ from functools import partial
 from typing import Any, Final
 
 from kvorum_client._toolkit import Reserved
-from kvorum_client.backends._django_requests import run_in_request
+from kvorum_client.backends._base.session_keys import DJANGO_ENGINE
+from kvorum_client.backends._django.requests import run_in_request
 from kvorum_client.backends.breaker import OUTAGE
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.extras import extra
@@ -60,7 +61,7 @@ class SessionStore(SessionBase):
         super().__init__(session_key)
         connection, prefix = _place()
         self._run = partial(run_in_request, connection)
-        self._values = connection.values("django-sessions", prefix)
+        self._values = connection.values(DJANGO_ENGINE.subspace, prefix)
 
     def _key(self, session_key: str) -> Name:
         return (fitting(session_key),)

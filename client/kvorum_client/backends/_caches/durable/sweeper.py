@@ -17,17 +17,17 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._toolkit import Inspector
-from kvorum_client.backends._ledger import PAGE
-from kvorum_client.backends._share import budget_in, free_in, has_room
-from kvorum_client.backends._space import UNKNOWN, Space, guess_space
-from kvorum_client.backends._sweep import Sweep
+from kvorum_client.backends._base.store_space import UNKNOWN, Space, guess_space
+from kvorum_client.backends._caches.durable.budget import budget_in, free_in, has_room
+from kvorum_client.backends._caches.durable.eviction import Sweep
+from kvorum_client.backends._caches.durable.ledger import PAGE
 from kvorum_client.database import KvorumError, QuotaExceededError
 from kvorum_client.toolkit import on_loop, the_loop
 from kvorum_idl._clock import monotonic, wall
 
 if TYPE_CHECKING:
-    from kvorum_client.backends._share import Budget, Priority
-    from kvorum_client.backends._sweep import Strays
+    from kvorum_client.backends._caches.durable.budget import Budget, Priority
+    from kvorum_client.backends._caches.durable.eviction import Strays
     from kvorum_client.backends.values import Name, Values
 
 SWEEP_WRITES: Final = 100

@@ -59,6 +59,14 @@ def flag(name: str, given: object) -> bool:
     return word in _TRUE
 
 
+def budget(name: str, given: Any) -> float:
+    """A limit from a setting; None is no limit."""
+    if given is not None and not (str(given).removesuffix(".0").isdecimal() and float(given) > 0):
+        msg = f"{name} must be a whole number above 0, or None for no limit, not {given!r}"
+        raise ValueError(msg)
+    return math.inf if given is None else float(given)
+
+
 @functools.cache
 def warn_once(message: str) -> None:
     """Log a warning about a setting once in a process: frameworks make a back end for each thread or request."""

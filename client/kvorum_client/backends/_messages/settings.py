@@ -6,8 +6,8 @@ import re
 import sys
 from typing import Any, Final
 
-from kvorum_client.backends._settings import is_unset, seconds, whole_number
-from kvorum_client.backends._topics import BYTES_PER_MINUTE, log
+from kvorum_client.backends._base.settings import is_unset, seconds, whole_number
+from kvorum_client.backends._messages.topics import BYTES_PER_MINUTE, log
 from kvorum_client.database import AsyncDatabase, Database, Subspace
 from kvorum_client.toolkit import KEY_TTL, check_url
 

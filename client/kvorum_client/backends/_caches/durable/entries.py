@@ -8,9 +8,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._toolkit import Reserved
-from kvorum_client.backends._ledger import note, size_of
-from kvorum_client.backends._share import COUNTER, TINY_BYTES, Budget, priority_of
-from kvorum_client.backends._sweeper import CacheStats, Sweeper, Write
+from kvorum_client.backends._base.session_keys import SessionName
+from kvorum_client.backends._caches.durable.budget import COUNTER, TINY_BYTES, Budget, priority_of
+from kvorum_client.backends._caches.durable.ledger import note, size_of
+from kvorum_client.backends._caches.durable.sweeper import Sweeper, Write
 from kvorum_client.backends.values import VALUE_BYTES_MAX, Head, Name, Values, _Also, _batches
 from kvorum_client.database import QuotaExceededError, TooLargeError
 from kvorum_idl._clock import wall
@@ -18,20 +19,10 @@ from kvorum_idl._clock import wall
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-    from kvorum_client.backends._sweep import Strays
+    from kvorum_client.backends._caches.durable.eviction import Strays
     from kvorum_client.database import AsyncTransaction
 
-__all__ = ["CacheStats", "Entries", "budget"]
-
 log: Final = logging.getLogger("kvorum")
-
-
-def budget(name: str, given: Any) -> float:
-    """A limit from a setting; None is no limit."""
-    if given is not None and not (str(given).removesuffix(".0").isdecimal() and float(given) > 0):
-        msg = f"{name} must be a whole number above 0, or None for no limit, not {given!r}"
-        raise ValueError(msg)
-    return math.inf if given is None else float(given)
 
 
 def _rewrite(key: Name, head: Head | None = None) -> Write:
@@ -42,11 +33,14 @@ def _rewrite(key: Name, head: Head | None = None) -> Write:
 
 
 class Entries:
-    """The values of one cache. Those written as ``is_kept``, which are sessions, are never evicted or dropped."""
+    """The values of one cache. Sessions are never evicted or dropped."""
 
-    def __init__(self, values: Values, scope: str, limits: tuple[float, float], strays: Strays | None) -> None:
+    def __init__(
+        self, values: Values, scope: str, limits: tuple[float, float], strays: Strays | None, codec: Any
+    ) -> None:
         """``limits`` are entries and bytes. Each ``scope`` has a budget of its own."""
         self.values = values
+        self._codec = codec
         self._book = ("ledger", scope)
         self._budget = Budget(*limits)
         self._sweeper = Sweeper(values, self._book, self._budget, strays)
@@ -77,29 +71,31 @@ class Entries:
 
     # --- writing ------------------------------------------------------------------------------------------------------
 
-    async def set_many(self, values: Mapping[Name, bytes], until: float, *, is_kept: bool = False) -> set[Name]:
+    async def set_many(self, values: Mapping[Name, bytes], until: float) -> set[Name]:
         """Write values; returns the keys of those that were dropped."""
         if until <= wall():
             await self.remove_many([*values])
             return set()
-        if is_kept:
+        if all(isinstance(key, SessionName) for key in values):
             with Reserved("sessions"):
                 await self.values.set_many(values, until)
             return set()
         dropped = {key for key, value in values.items() if not self._may_hold(key, value)}
         await self._drop([*dropped])
         for batch in _batches({key: value for key, value in values.items() if key not in dropped}):
-            if not await self.write(batch, until):
+            if not await self._write(batch, until):
                 dropped.update(batch)
         return dropped
 
-    async def write(
-        self, values: Mapping[Name, bytes], until: float, *, exists: bool | None = None, is_kept: bool = False
-    ) -> bool:
-        """Write values in one commit, or one value if it ``exists`` or not; returns whether it did."""
-        if is_kept:
+    async def add(self, key: Name, value: bytes, until: float) -> bool:
+        """Write a value if its key is missing; returns whether it did."""
+        if isinstance(key, SessionName):
             with Reserved("sessions"):
-                return await self._commit(values, until, exists=exists, also=None)
+                return await self.values.check_and_set(key, value, until, exists=False)
+        return await self._write({key: value}, until, exists=False)
+
+    async def _write(self, values: Mapping[Name, bytes], until: float, *, exists: bool | None = None) -> bool:
+        """Write values in one commit, or one value if it ``exists`` or not; returns whether it did."""
         is_add = exists is False
         longest = max(map(len, values.values()))
         is_spared = is_add and longest <= TINY_BYTES
@@ -127,9 +123,9 @@ class Entries:
         ((key, value),) = values.items()
         return await self.values.check_and_set(key, value, until, also, exists=exists)
 
-    async def touch(self, key: Name, until: float, *, is_kept: bool = False) -> bool:
+    async def touch(self, key: Name, until: float) -> bool:
         """Give a value another deadline; returns whether there is one."""
-        if is_kept:
+        if isinstance(key, SessionName):
             with Reserved("sessions"):
                 return await self.values.touch(key, until)
         touched = None
@@ -146,7 +142,7 @@ class Entries:
             await self._sweeper.pay_for(_rewrite(key, touched))
         return bool(is_found)
 
-    async def increment(self, key: Name, delta: Any, codec: Any, until: float | None = None) -> Any:
+    async def increment(self, key: Name, delta: Any, until: float | None = None) -> Any:
         """Add to a number, and return the sum. A missing key gives None, or with ``until`` begins at 0."""
         total: Any = None
         new: Head | None = None
@@ -156,7 +152,7 @@ class Entries:
             (old,) = await self.values.heads(tr, [key])
             found = await self.values.whole(tr, key, old)
             if old is not None and found is not None:
-                number, end = codec.loads(found), old.until
+                number, end = self._codec.loads(found), old.until
             elif until is not None:
                 number, end = 0, until
             else:
@@ -165,7 +161,7 @@ class Entries:
             if is_dropped:
                 await self.values.discard(tr, [key])
             else:
-                new = Head(False, end, codec.dumps(total))
+                new = Head(False, end, self._codec.dumps(total))
                 await self.values.replace(tr, key, old, new)
                 self._note(tr, key, new)
             return True

@@ -40,6 +40,11 @@ def run_in_request(connection: Connection, work: Coroutine[Any, Any, T]) -> T:
     return connection.run(work)
 
 
+def run_guarded(connection: Connection, work: Coroutine[Any, Any, T]) -> T:
+    """Run logic. If any call has given up on an outage that still lasts, raise at once."""
+    return connection.run(guarded(connection.db.client, work))
+
+
 def _begin(**_: Any) -> None:
     _request.began_at = monotonic()
 

@@ -11,7 +11,7 @@ import math
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from kvorum_client.backends._space import Space
+    from kvorum_client.backends._base.store_space import Space
 
 DEFAULT_SHARE: Final = 1 / 8
 """Of the capacity, for a cache without a budget in bytes."""

@@ -1,0 +1,1 @@
+"""The durable cache and the memory cache, behind one interface."""

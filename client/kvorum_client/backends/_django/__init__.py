@@ -1,0 +1,1 @@
+"""What only Django's back end needs."""

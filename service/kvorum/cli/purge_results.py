@@ -1,0 +1,61 @@
+"""``kvorum purge-results`` deletes Celery's old results."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Final
+
+import typer
+
+from kvorum.cli.declare import command
+from kvorum.cli.output import note, usage_error
+from kvorum.cli.program_keys import ProgramKeys
+from kvorum.cli.queues import BY_URL
+from kvorum_client.celery import _old_results
+from kvorum_idl._clock import wall
+
+UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+
+
+@command("purge-results", BY_URL)
+async def purge(
+    keys: ProgramKeys,
+    older_than: Annotated[
+        str | None,
+        typer.Option(metavar="AGE", help="Delete the results of tasks that ended so long ago: 90s, 5m, 2h, 1d."),
+    ] = None,
+    every: Annotated[bool, typer.Option("--all", help="Delete all results, also those without a date.")] = False,
+    global_keyprefix: Annotated[
+        str | None,
+        typer.Option(
+            metavar="PREFIX",
+            help="Only the results of this global_keyprefix; '' means those without one. Default: all prefixes.",
+        ),
+    ] = None,
+) -> None:
+    """
+    Delete Celery's results before they expire. The URL is that of the result back end.
+
+    A task whose result is deleted looks PENDING. Messages and unfinished chords stay.
+
+    The command also works when the store is full.
+    """
+    if (older_than is not None) == every:
+        usage_error("give --older-than AGE, or --all")
+    before = None if older_than is None else wall() - _seconds(older_than)
+    keys.target.must_exist()
+    async with keys.database() as db:
+        purged = await _old_results.purge(db, before, global_keyprefix)
+    if not any(purged):
+        which = "" if global_keyprefix is None else " with this global_keyprefix"
+        hint = "its path must be that of result_backend, without any global_keyprefix"
+        note(f"there is no result of Celery{which} at this URL; {hint}")
+    kept = f"; kept {purged.newer:,} newer ones, and {purged.undated:,} without a date" if older_than else ""
+    keys.target.print(f"{purged.deleted:,} deleted{kept}", purged._asdict())
+
+
+def _seconds(age: str) -> float:
+    found = re.fullmatch(r"([0-9]{1,9})([smhd])", age)
+    if found is None:
+        usage_error(f"--older-than needs a whole number with s, m, h or d, as in 2h, not {age!r}")
+    return int(found[1]) * UNITS_S[found[2]]
