@@ -12,7 +12,6 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._base.reserve import Reserved
 from kvorum_client._calls.cache_templates import requests_of
-from kvorum_client._connections.wire import prepare_methods
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio import isolation
@@ -42,7 +41,6 @@ __all__ = [
     "outlasted",
     "parse_again",
     "pass_on",
-    "prepare_methods",
     "requests_of",
     "transaction_beside",
     "writes_in",

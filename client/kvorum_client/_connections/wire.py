@@ -57,12 +57,6 @@ def _codec(method: str) -> Any:
     return import_module("kvorum_client._connections.structs").Codec(method)
 
 
-def prepare_methods(*methods: str) -> None:
-    """Do now what the first call of each method would do. It opens nothing, so a fork may follow."""
-    for method in methods:
-        _codec(method)
-
-
 class Method:
     """
     One method of the service: its name on the wire and its structs.

@@ -12,8 +12,8 @@ from celery import signals
 from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.transport import virtual
 
+import kvorum_idl
 from kvorum_client import KvorumError, QuotaExceededError
-from kvorum_client._toolkit import prepare_methods
 from kvorum_client.celery import _backend, _insides, _urls
 from kvorum_client.celery._channel import Channel
 from kvorum_client.celery._inbox import Inbox
@@ -166,8 +166,12 @@ class Transport(virtual.Transport):
 
 @functools.cache
 def preload() -> None:
-    """Do the work of a first send that needs no connection, so that forked children inherit it."""
-    prepare_methods("getStatus", "get", "getMany", "getRange", "getReadVersion", "atomicCommit")
+    """
+    Read the IDL, so that forked children inherit it.
+
+    thriftpy2's codecs are left to each child: they import `ssl.SSLContext` by name, which gevent could no longer patch.
+    """
+    kvorum_idl.load()
 
 
 async def _mark_format(link: Link) -> None:
