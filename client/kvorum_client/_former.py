@@ -46,6 +46,7 @@ _OF_BACKENDS: Final = {  # private, but the pickles or the tests of 0.8.0 name t
     "_lock": "backends._django.lock",
     "_memory": "backends._caches.memory.entries",
     "_patterns": "backends._django.patterns",
+    "_places": "_sharing.relative_paths",
     "_settings": "backends._base.settings",
     "_space": "backends._base.store_space",
     "_sweep": "backends._caches.durable.eviction",

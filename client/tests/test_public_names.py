@@ -16,7 +16,13 @@ import kvorum_client
 from kvorum_client import _toolkit, database, errors, recipes, toolkit
 
 PACKAGE = Path(kvorum_client.__file__).parent
-USERS = {"recipes": (), "backends": (), "tasks": ("recipes", "backends"), "celery": ("recipes", "backends")}
+USERS = {
+    "_sharing": (),
+    "recipes": (),
+    "backends": ("_sharing",),
+    "tasks": ("_sharing", "recipes", "backends"),
+    "celery": ("_sharing", "recipes", "backends"),
+}
 """The packages that stand on the public API, and which others of them each may use."""
 
 

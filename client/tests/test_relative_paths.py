@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum_client.backends import _places, connection
+from kvorum_client._sharing import databases, relative_paths
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import connect
 from kvorum_client.database._aio.url import Resolved, parse
@@ -16,9 +16,10 @@ URL = "file:./data"
 
 @pytest.fixture(autouse=True)
 def _directories(tmp_path, monkeypatch):
-    for name, empty in (("_databases", {}), ("_meanings", {}), ("_pinned", set())):
-        monkeypatch.setattr(connection, name, empty)
-    monkeypatch.setattr(_places, "_settings", {})
+    for name, empty in (("_databases", {}), ("_pinned", set())):
+        monkeypatch.setattr(databases, name, empty)
+    monkeypatch.setattr(relative_paths, "_meanings", {})
+    monkeypatch.setattr(relative_paths, "_settings", {})
     for name in ("given", "used"):
         (tmp_path / name).mkdir()
     monkeypatch.chdir(tmp_path / "given")
@@ -28,7 +29,7 @@ def moved(how, url, monkeypatch):
     """The connection of a program that has changed its directory."""
     monkeypatch.setenv("KVORUM_URL", url)
     if how == "setting":
-        _places.note_setting(url)
+        relative_paths.note_setting(url)
         monkeypatch.chdir("../used")
         return Connection(url, pinned=False)
     made = Connection(url if how == "argument" else None)
@@ -104,4 +105,4 @@ def test_absolute_url_means_the_same_elsewhere(url, monkeypatch):
     """Celery's worker hands it to the process that renews its lease."""
     meaning = Resolved(url)
     monkeypatch.chdir("../used")
-    assert parse(_places.absolute_url(meaning)) == meaning.address
+    assert parse(relative_paths.absolute_url(meaning)) == meaning.address

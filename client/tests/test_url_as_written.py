@@ -7,6 +7,7 @@ from dataclasses import astuple
 import pytest
 
 from kvorum_client import PermissionDeniedError, Token
+from kvorum_client._sharing import databases, relative_paths
 from kvorum_client.backends import connection
 from kvorum_client.database._aio.url import parse
 
@@ -113,8 +114,9 @@ def test_files_of_a_url_are_those_of_the_present_directory(tmp_path, monkeypatch
 @pytest.mark.parametrize("how", ["argument", "variable", "setting"])
 def test_url_that_opens_later_keeps_its_meaning(how, tmp_path, monkeypatch):
     """The program changes its directory before the first call. Only an argument has a new meaning when given again."""
-    for name, empty in (("_databases", {}), ("_meanings", {}), ("_pinned", set())):
-        monkeypatch.setattr(connection, name, empty)
+    for name, empty in (("_databases", {}), ("_pinned", set())):
+        monkeypatch.setattr(databases, name, empty)
+    monkeypatch.setattr(relative_paths, "_meanings", {})
     monkeypatch.setenv("KVORUM_URL", url := "file:./data")
     made = []
     for name in ("first", "second", "third"):

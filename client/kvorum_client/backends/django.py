@@ -19,6 +19,7 @@ from functools import cached_property, partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._sharing.relative_paths import forget_settings, note_setting
 from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.backends._base.session_keys import DJANGO_CACHE, SessionName
 from kvorum_client.backends._base.settings import seconds, whole_number
@@ -27,7 +28,6 @@ from kvorum_client.backends._django import patterns, settings
 from kvorum_client.backends._django.lock import CacheLock, LockError
 from kvorum_client.backends._django.requests import run_guarded, run_in_request
 from kvorum_client.backends._django.sessions import SessionStore
-from kvorum_client.backends._places import forget_settings, note_setting
 from kvorum_client.backends.breaker import OUTAGE
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra

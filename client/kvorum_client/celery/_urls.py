@@ -7,9 +7,9 @@ import os
 import re
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._sharing.databases import name_of, shared_database, stand_ins, url_to_open
+from kvorum_client._sharing.relative_paths import absolute_url
 from kvorum_client._toolkit import Resolved
-from kvorum_client.backends._places import absolute_url
-from kvorum_client.backends.connection import Connection
 from kvorum_client.toolkit import check_url
 from kvorum_kombu import shown
 
@@ -34,7 +34,7 @@ def checked(url: str | None, **tls_settings: object) -> str:
         raise ValueError(_ONE_URL)
     if url.startswith("file:") and not re.search(r"[?&](own|exclusive)=", url):
         url += "&own=false" if "?" in url else "?own=false"  # a busy task would hold up all the other processes
-    _connection(url)
+    _name(url)
     for name, value in tls_settings.items():
         if value and url.lower().startswith("kvorum://"):
             msg = f"{name} asks for TLS, but kvorum:// has none: write kvorums://, or remove {name}"
@@ -51,19 +51,20 @@ def broker_url(client: Any) -> str:
 
 def database(url: str | None) -> Database:
     """Celery's subspace, with bytes as values. A process has one for each URL, and never closes it."""
-    return _subspace(_connection(checked(url)).blocking)
+    url = checked(url)
+    return _subspace(shared_database(url if stand_ins else _name(url)))
 
 
 def for_other_process(url: str) -> str:
     """A checked URL with absolute paths: a task may have changed the working directory."""
-    meaning = _connection(url)._url  # noqa: SLF001 - of this package
+    meaning = url_to_open(_name(url))
     return absolute_url(meaning) if isinstance(meaning, Resolved) else url
 
 
 @functools.cache
-def _connection(url: str) -> Connection:
+def _name(url: str) -> str | None:
     check_url(url)
-    return Connection(url)
+    return name_of(url, pinned=True)
 
 
 @functools.lru_cache(maxsize=64)  # each test with `kvorum_backends` has another database

@@ -47,7 +47,7 @@ class OnKvorum:
     def _back_ends(self, urls, monkeypatch):
         # pytest gives no parameters to a TestCase, so each kind of database has a class.
         monkeypatch.setenv("KVORUM_URL", url := urls[type(self).__name__.endswith("OnCluster")])
-        monkeypatch.setattr("kvorum_client.backends.connection._databases", {None: shared_database(url)})
+        monkeypatch.setattr("kvorum_client._sharing.databases._databases", {None: shared_database(url)})
         for module in (dummy, test_dummy_backend, test_tasks):
             monkeypatch.setattr(module, "DummyBackend", Recorded)
         for module in (immediate, test_immediate_backend, test_tasks):

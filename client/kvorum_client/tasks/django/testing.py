@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client.backends.connection import in_memory
+from kvorum_client._sharing.for_tests import in_memory
 from kvorum_client.tasks.django.site import site_tasks
 from kvorum_client.tasks.django.sql import _commit_in_test
 from kvorum_client.tasks.eager import ATTEMPTS_MAX, EagerWorker

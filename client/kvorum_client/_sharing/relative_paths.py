@@ -7,6 +7,7 @@ there is used instead.
 
 from __future__ import annotations
 
+import logging
 import os
 import warnings
 from dataclasses import asdict, replace
@@ -16,6 +17,9 @@ from urllib.parse import quote
 
 from kvorum_client._toolkit import Address, Resolved, parse_again
 
+_log: Final = logging.getLogger("kvorum")
+_meanings: Final[dict[str, Resolved]] = {}
+"""What each URL meant when it was first given."""
 _settings: Final[dict[str, Address]] = {}
 """What the URL of each of Django's caches meant when the first cache with that URL was made."""
 
@@ -23,6 +27,26 @@ _settings: Final[dict[str, Address]] = {}
 def text_of(url: str | None) -> str:
     """The URL itself, or that in KVORUM_URL."""
     return url or os.environ.get("KVORUM_URL", "")
+
+
+def note(url: str | None) -> str | None:
+    """Keep the present meaning of a URL. Returns the URL, or a new name if its text has another meaning already."""
+    text = text_of(url)
+    meaning = Resolved(text)
+    if _meanings.setdefault(text, meaning).address == meaning.address:
+        return url
+    _meanings[name := f"{text} # {os.getcwd()}"] = meaning  # noqa: PTH109 - a string
+    return name
+
+
+def meaning_of(name: str | None) -> str | None:
+    """What `note` has kept, or else the name itself."""
+    return _meanings.get(text_of(name), name)
+
+
+def forget(name: str | None) -> None:
+    """Forget what `note` has kept."""
+    _meanings.pop(text_of(name), None)
 
 
 def note_setting(url: str | None) -> None:
@@ -41,7 +65,20 @@ def forget_settings() -> None:
     _settings.clear()
 
 
-def settled(url: Resolved, *, is_setting: bool) -> Resolved:
+def settle(name: str | None, *, is_setting: bool) -> str | None:
+    """The URL to open. From now on, the name keeps the place that is chosen here."""
+    meaning = meaning_of(name)
+    if not isinstance(meaning, Resolved):
+        return meaning
+    meaning = _meanings[text_of(name)] = _settled(meaning, is_setting=is_setting)
+    directory, first = meaning.address.directory, _meanings.get(meaning, meaning).address.directory
+    if holds_database(first) and not holds_database(directory):
+        text = "creating a database in %s, although the same relative URL has named the one in %s before"
+        _log.warning(text, directory, first)
+    return meaning
+
+
+def _settled(url: Resolved, *, is_setting: bool) -> Resolved:
     """The URL with the paths to open now. For a setting, `note_setting` knows where the URL was given."""
     setting = _settings.get(url)
     given = _paths(setting if setting and is_setting else url.address)
