@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import configparser
+import contextlib
 import json
-import re
+import tomllib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator, Mapping
     from pathlib import Path
+
+SETTING: Final = "kvorum_tests"
+MODES: Final = ("isolated", "eager")
 
 _SECTIONS: Final = {
     "pytest.toml": "[pytest]",
@@ -20,8 +25,6 @@ _SECTIONS: Final = {
     "setup.cfg": "[tool:pytest]",
 }
 """The files in which pytest looks for its settings, each with the section that it reads."""
-
-_LINE: Final = re.compile(r"""\s*[\w."']*kvorum(?:_|-)tests?["']?\s*[=:][\s"'“]*(\w*)""", re.IGNORECASE)
 
 
 class Line(NamedTuple):
@@ -42,14 +45,41 @@ def files_in(directories: Iterable[Path]) -> list[Path]:
     return [directory / name for directory in directories for name in _SECTIONS]
 
 
-def first_line(files: Iterable[Path]) -> Line | None:
-    """The setting in the first of these files that has one."""
+def first_line(files: Iterable[Path], used: Path | None = None) -> Line | None:
+    """The setting in the first of these files that has one. An empty value counts only in ``used``, pytest's file."""
     for file in files:
-        try:
-            data = file.read_bytes()
-        except OSError:
-            continue
-        for line in data.decode(json.detect_encoding(data), "replace").splitlines():
-            if found := _LINE.match(line):
-                return Line(file, found[1])
+        for value in _values_in_file(file):
+            if value in MODES or (not value and file == used):
+                return Line(file, value)
     return None
+
+
+def _values_in_file(file: Path) -> Iterable[str]:
+    """The setting's value in each section. A file may be of another tool, so no flaw in it is an error."""
+    try:
+        data = file.read_bytes()
+    except OSError:
+        return ()
+    text = data.decode(json.detect_encoding(data), "replace")
+    if SETTING not in text:
+        return ()
+    try:
+        return _values_in_table(tomllib.loads(text))
+    except tomllib.TOMLDecodeError:
+        return _values_in_ini(text)
+
+
+def _values_in_table(table: Mapping[str, object]) -> Iterator[str]:
+    for name, value in table.items():
+        if isinstance(value, dict):
+            yield from _values_in_table(value)
+        elif name == SETTING and isinstance(value, str):
+            yield value
+
+
+def _values_in_ini(text: str) -> list[str]:
+    parser = configparser.RawConfigParser(strict=False, inline_comment_prefixes=("#", ";"))
+    parser.optionxform = str  # type: ignore[assignment,method-assign]  # names keep their case, as in pytest
+    with contextlib.suppress(configparser.ParsingError):  # the parser keeps all good lines
+        parser.read_string(f"[above the first section]\n{text}")
+    return [section[SETTING].strip("\"'") for section in parser.values() if SETTING in section]

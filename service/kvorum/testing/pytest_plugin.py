@@ -8,13 +8,15 @@ from __future__ import annotations
 
 import re
 import sys
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakKeyDictionary
 
 import pytest
 
 import kvorum
-from kvorum.testing._ignored_setting import files_in, first_line
+from kvorum.testing._ignored_setting import MODES, files_in, first_line
 from kvorum.testing.cluster import LocalCluster, LocalNode
 from kvorum.testing.process import START_S
 
@@ -33,10 +35,19 @@ __all__ = [
     "kvorum_tasks",
 ]
 
-_MODE: Final = pytest.StashKey[str]()
-_IS_UNSET: Final = pytest.StashKey[bool]()
-_NOTICE: Final = pytest.StashKey[str]()
-_TEST_FILES: Final = pytest.StashKey[set[Path]]()
+
+@dataclass
+class _Run:
+    """What the plugin knows of one run of pytest."""
+
+    mode: str = ""
+    is_unset: bool = False
+    notice: str = ""
+    test_files: set[Path] = field(default_factory=set)
+
+
+_runs: Final[WeakKeyDictionary[pytest.Config, _Run]] = WeakKeyDictionary()
+"""Every release of pytest loads this plugin, and ``config.stash`` needs pytest 7."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -47,15 +58,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Isolate the run before pytest-django or a ``conftest.py`` imports the program."""
+    run = _runs[early_config] = _Run()
     mode = early_config.getini("kvorum_tests")
-    if not mode and not _is_overridden(early_config):
+    names_its_file = hasattr(early_config, "inipath")  # since pytest 6.1
+    if not mode and names_its_file and not _is_overridden(early_config):
         mode = _misplaced_mode(early_config)
-    if mode and mode not in {"isolated", "eager"}:
+    if mode and mode not in MODES:
         msg = f"kvorum_tests must be isolated or eager, not {mode!r}"
         if re.search(r"[\"'#;]", mode):
             msg += ": an ini file takes no quotes, and no comment behind a value"
         raise pytest.UsageError(msg)
-    early_config.stash[_MODE] = mode
+    run.mode = mode
     if mode:
         from kvorum_client.tasks import _at_once  # noqa: PLC0415 - loads the client
 
@@ -65,7 +78,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_configure(config: pytest.Config) -> None:
     """Isolate the run now, if only a ``conftest.py`` has loaded this plugin."""
-    if _MODE not in config.stash:
+    if config not in _runs:
         pytest_load_initial_conftests(config)
 
 
@@ -79,38 +92,38 @@ def _misplaced_mode(config: pytest.Config) -> str:
     files = [used] if used else []
     if not config.known_args_namespace.inifilename:
         files += files_in([used.parent] if used else [config.rootpath, config.invocation_params.dir])
-    line = first_line(files)
+    line = first_line(files, used)
     if line is None:
-        config.stash[_IS_UNSET] = True
+        _runs[config].is_unset = True
         return ""
     if line.mode:
-        config.stash[_NOTICE] = (
-            f"pytest ignores kvorum_tests in {line.file}, but kvorum has followed it. {line.advice(used)}"
-        )
+        advice = line.advice(used)
+        _runs[config].notice = f"pytest ignores kvorum_tests in {line.file}, but kvorum has followed it. {advice}"
     return line.mode
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Begin the eager mode, once the program is imported."""
-    if session.config.stash.get(_MODE, "") == "eager":
+    run = _runs[session.config]
+    if run.mode == "eager":
         sys.modules["kvorum_client.tasks._at_once"].begin()
-    session.config.stash[_TEST_FILES] = {item.path for item in session.items}
+    run.test_files = {getattr(item, "path", None) or Path(item.fspath) for item in session.items}  # fspath: pytest 6
 
 
 def pytest_terminal_summary(terminalreporter: Any, config: pytest.Config) -> None:
     """Tell of a setting that pytest has ignored. A warning would end a run with ``-W error`` that has always worked."""
-    if notice := config.stash.get(_NOTICE, "") or _notice_of_other_files(config):
+    if notice := _runs[config].notice or _notice_of_other_files(config):
         terminalreporter.write_line(f"kvorum: {notice}", yellow=True)
 
 
 def _notice_of_other_files(config: pytest.Config) -> str:
     """A run with a file of its own may want the real databases. So the setting of another file is not followed."""
-    if _IS_UNSET not in config.stash:
+    if not _runs[config].is_unset:
         return ""
     starts = [config.rootpath, config.invocation_params.dir]
-    around = {parent for path in [*starts, *config.stash.get(_TEST_FILES, ())] for parent in path.parents}
+    around = {parent for path in [*starts, *_runs[config].test_files] for parent in path.parents}
     line = first_line(files_in(sorted({*starts, *around}, reverse=True)))
-    if line is None or not line.mode:
+    if line is None:
         return ""
     return (
         f"the tests were NOT isolated from real databases: pytest ignores kvorum_tests in {line.file}. "

@@ -1,5 +1,6 @@
 """Which ``kvorum_tests`` a run follows, wherever the line stands. pytest itself reads the files."""
 
+import runpy
 from types import SimpleNamespace
 
 import pytest
@@ -22,7 +23,18 @@ PYPROJECT = {"pyproject.toml": f"[tool.pytest.ini_options]\n{TOML}"}
         (PYPROJECT | {"pytest.ini": ""}, [], True, f"{INI} below [pytest] in"),
         ({"pyproject.toml": f"[pytest]\n{TOML}"}, [], True, f"{TOML} below [tool.pytest.ini_options]"),
         ({"tox.ini": f"[pytest]\n[flake8]\n{INI}"}, [], True, "has followed it"),
-        ({"pytest.ini": "[pytest]\nKVORUM-TESTS:\xa0isolated"}, [], True, "has followed it"),
+        ({"pytest.ini": "", "tox.ini": "[pytest]\nkvorum_tests: 'isolated' ; why"}, [], True, "has followed it"),
+        ({"pytest.ini": "", "pyproject.toml": f"[tool]\npytest.{TOML} # why"}, [], True, "has followed it"),
+        ({"real.ini": "", "pyproject.toml": f"\ufeff{INI}\n[flaw"}, ["-c", "real.ini"], False, "NOT isolated"),
+        (PYPROJECT | {"pytest.ini": "[pytest]\nmarkers =\n  kvorum_tests:"}, [], True, "has followed it"),
+        ({"pytest.ini": "[pytest]\nmarkers =\n  kvorum_test: needs a cluster"}, [], False, ""),
+        ({"pytest.ini": "[pytest]\nmarkers =\n  kvorum_tests: isolated"}, [], False, ""),
+        ({"pyproject.toml": '[tool.pytest.ini_options]\nmarkers = [\n"kvorum_tests: eager",\n]'}, [], False, ""),
+        ({"pyproject.toml": '[tool.poe.tasks]\nkvorum_tests = "pytest store"'}, [], False, ""),
+        ({"pyproject.toml": '[dependency-groups]\nkvorum_tests = ["eager"]'}, [], False, ""),
+        ({"pyproject.toml": '[tool.pytest_env]\nKVORUM_TESTS = "eager"'}, [], False, ""),
+        ({"tox.ini": f"[testenv]\nsetenv =\n  RUN_KVORUM_TESTS = 1\n  {INI}"}, [], False, ""),
+        ({"setup.cfg": f"[aliases]\nrun_{INI}\n{INI} runs"}, [], False, ""),
         ({"pytest.ini": f"[pytest]\n# {INI}"}, [], False, ""),
         (PYPROJECT | {"pytest.ini": "[pytest]\nkvorum_tests ="}, [], False, ""),
         (PYPROJECT, ["-o", "kvorum_tests="], False, ""),
@@ -50,3 +62,27 @@ def test_setting_is_followed_or_told_of(files, arguments, is_isolated, notice, t
         config._ensure_unconfigure()
     assert isolations == [{"eager": False}] * is_isolated
     assert [notice in line for line in lines] == [True] * bool(notice)
+
+
+def test_plugin_needs_nothing_of_pytest_7(tmp_path, monkeypatch):
+    """These stand-ins have only what pytest 6 has: no stash, and no ``path`` of a test."""
+
+    class Config:
+        inipath, rootpath = None, tmp_path
+        invocation_params = SimpleNamespace(dir=tmp_path)
+        known_args_namespace = SimpleNamespace(override_ini=None, inifilename=None)
+        getini = {"kvorum_tests": ""}.get
+
+    (tmp_path / "shop").mkdir()
+    (tmp_path / "shop/pytest.ini").write_text(f"[pytest]\n{INI}")
+    for name in ("StashKey", "Config", "Parser"):
+        monkeypatch.delattr(pytest, name)
+    plugin = SimpleNamespace(**runpy.run_path(pytest_plugin.__file__))
+    config, lines = Config(), []
+    item = SimpleNamespace(fspath=f"{tmp_path}/shop/test_it.py")
+
+    plugin.pytest_configure(config)
+    plugin.pytest_collection_finish(SimpleNamespace(config=config, items=[item]))
+    plugin.pytest_terminal_summary(SimpleNamespace(write_line=lambda line, **_: lines.append(line)), config)
+
+    assert ["NOT isolated" in line for line in lines] == [True]
