@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
+    from kvorum_sim.blocking.host import Host
     from kvorum_sim.loop import VirtualLoop
     from kvorum_sim.network import SimulatedNetwork
     from kvorum_sim.process import Process
@@ -64,7 +65,9 @@ class Clients:
         self.ledger = Ledger()
         self.violated = violated
 
-    def new_client(self, place: str, endpoints: list[str], seed: str, **options: Any) -> KvorumClient:
+    def new_client(
+        self, place: str, endpoints: list[str], seed: str, blocking: Host | None = None, **options: Any
+    ) -> KvorumClient:
         """Create a client at a place in the network, with random numbers from the seed."""
         chance = random.Random(seed)
 
@@ -73,8 +76,9 @@ class Clients:
         ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
             return await self.sockets.connect(place, protocol_factory, host, port)
 
+        connector = connect if blocking is None else blocking.lending(connect)
         return KvorumClient(
-            endpoints, connector=connect, random=chance, new_client_id=lambda: chance.randbytes(16), **options
+            endpoints, connector=connector, random=chance, new_client_id=lambda: chance.randbytes(16), **options
         )
 
     def serve(self, process: Process) -> ThriftServer:

@@ -145,6 +145,10 @@ class VirtualLoop(BareLoop):
         """A hash over the time and size of every turn and over all traced events. Equal runs have equal hashes."""
         return self._trace.copy().hexdigest()
 
+    def move_to_this_thread(self) -> None:
+        """Let only the calling thread use the loop; see `blocking.threads`."""
+        self._thread = get_ident()
+
     def fail(self, error: BaseException) -> None:
         """End the run with this error after the current callback."""
         if self._failure is None:

@@ -79,6 +79,11 @@ class _OfCache:
     CACHE_EXCLUDED: Final = "cache: write arrived after a later one of its client"
     CACHE_OTHER_EPOCH: Final = "cache: write named the epoch of another leadership"
     CACHE_EPOCH_ENDED: Final = "cache: write named an epoch that its leader has forgotten"
+    CACHE_DROPPED: Final = "cache: write dropped, because it may have been done"
+    CACHE_QUICK_GET: Final = "cache: prepared get answered on a line"
+    CACHE_QUICK_SET: Final = "cache: prepared set answered on a line"
+    CACHE_LATE_SET: Final = "cache: prepared set without its reply in time"
+    CACHE_ON_LINE: Final = "cache: other call of a blocking program answered on a line"
     CACHE_TOLD: Final = "cache: program learnt of another's write through the store"
 
 

@@ -1,8 +1,9 @@
 """
 The calls of the memory cache, on bytes (docs/contract.md section 3.10). Any thread may make them.
 
-Two rules keep the cache from giving a program an older value than the program knows of:
+These rules keep the cache from giving a program an older value than the program knows of:
 
+- A write keeps its identity in all attempts. If it may have been done, and the leader cannot know, it is dropped.
 - Each write names the writes that were given up before it, and the leader excludes those.
 - After an answer from another node, the next read has a quorum confirm the leader. That node may know a newer one.
 """
@@ -10,19 +11,23 @@ Two rules keep the cache from giving a program an older value than the program k
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._calls.cache_templates import Get, Set
+from kvorum_client._calls.calls import Sent, TrackedWrite
 from kvorum_client._calls.sessions import Sessions
 from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
 from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from kvorum_client._calls.cache_templates import Requests
     from kvorum_client._calls.direct import DirectCaller
+
+    Run: TypeAlias = Callable[[Coroutine[Any, Any, Any], Any], Any]
+    """Runs a coroutine for a blocking caller. In an outage it may give its second argument instead of an error."""
 
 EPOCHS_MAX: Final = 5
 """How many leaders one write may meet."""
@@ -31,7 +36,9 @@ QUICK_BYTES_MAX: Final = 256 * 1024
 """A larger value is left to the event loop, which knows how long to wait for an upload."""
 
 _COUNTED_ONCE: Final = frozenset({"ADD", "REPLACE", "INCREMENT", "INCREMENT_OR_ADD"})
-"""The types of writes whose result is wrong if they are done twice."""
+"""The types of writes that must not be reported as dropped while the present leader may hold their effect."""
+_REMOVALS: Final = frozenset({"DELETE", "CLEAR"})
+"""These must reach the present leader, whatever an earlier one has done. At worst that costs a miss."""
 _FORGOTTEN: Final = "this write to the cache took so long that the leader may have done it, and forgotten that"
 _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
 _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
@@ -40,6 +47,15 @@ _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvo
 def _is_in_finalizer() -> bool:
     """Whether the caller has interrupted the event loop, and so cannot wait for it."""
     return here.host is not None and here.host.spare is not None
+
+
+class _Dropped(NamedTuple):
+    """Stands for the reply of a cache that is empty and stores nothing."""
+
+    dropped: range
+    number: int | None
+    changed: int = 0
+    evicted: int = 0
 
 
 class CacheCalls:
@@ -63,23 +79,41 @@ class CacheCalls:
         switches = informants.switches
         if self._is_strict or switches != self._confirmed_switches:
             return ()
-        found = self._caller.try_here(Get, requests.get(key))
+        found: Any = self._caller.try_here(Get, requests.get(key))
         return found if informants.switches == switches else ()  # another thread may have led this call elsewhere
 
-    def try_set(self, requests: Requests, key: bytes, value: bytes, ttl_ms: int | None) -> tuple[Any, ...]:
-        """The same for a write: the number of evictions, in a tuple. An empty one asks for `write`."""
-        if self._abandoned or not self._epoch or len(value) > QUICK_BYTES_MAX:
+    def try_set(self, requests: Requests, key: bytes, value: bytes, ttl_ms: int | None, run: Run) -> tuple[int, ...]:
+        """
+        The same for a write: the numbers of evictions and of dropped values. An empty tuple says that nothing was sent.
+
+        After a late or unusual reply, the write is finished with ``run``.
+        """
+        epoch = self._epoch
+        if self._abandoned or not epoch or len(value) > QUICK_BYTES_MAX:
             return ()
         lane, request_id = self._lanes.borrow()
-        result: tuple[Any, ...] = ()
         try:
-            body = requests.set(key, value, ttl_ms, self._epoch, (lane.client_id, request_id))
-            result = self._caller.try_here(Set, body)
+            result = self._caller.try_here(Set, requests.set(key, value, ttl_ms, epoch, (lane.client_id, request_id)))
+            if not isinstance(result, Sent):
+                return result
+            entry = {"type": "SET", "keys": [key], "values": [value], "ttl_ms": ttl_ms}
+            identity = {"client_id": lane.client_id, "request_id": request_id}
+            return self._finish_set(requests.fields | entry | identity, epoch, result, run)
+        except BaseException:
+            self._abandon(lane.client_id, request_id)
+            raise
         finally:
-            if not result:
-                self._abandon(lane.client_id, request_id)
             self._lanes.give_back(lane)
-        return result
+
+    def _finish_set(self, fields: dict[str, Any], epoch: int, sent: Sent, run: Run) -> tuple[int, int]:
+        try:
+            reply = run(self._in_the_epoch(fields, epoch, sent), None)
+        finally:
+            sent.line.drop()  # unless the loop has taken it back
+        if reply is None:
+            self._abandon(fields["client_id"], fields["request_id"])
+            return 0, 0
+        return reply.evicted or 0, len(reply.dropped or ())
 
     async def read(self, method: str, fields: dict[str, object]) -> Any:
         """Make a call of cacheGet or cacheKeys."""
@@ -118,7 +152,7 @@ class CacheCalls:
         lane, request_id = self._lanes.borrow()
         identity = {"client_id": lane.client_id, "request_id": request_id, "abandoned": b"".join(abandoned) or None}
         try:
-            reply = await self._in_the_epoch(fields | identity)
+            reply = await self._in_the_epoch(fields | identity, self._epoch)
         except BaseException:
             self._abandon(lane.client_id, request_id)
             raise
@@ -134,21 +168,43 @@ class CacheCalls:
         if request_id:
             self._abandoned.pop(client_id + (request_id - 1).to_bytes(8), None)
 
-    async def _in_the_epoch(self, fields: dict[str, object]) -> Any:
+    async def _in_the_epoch(self, fields: dict[str, Any], epoch: int, sent: Sent | None = None) -> Any:
+        """Send a write until it names an epoch that the leader knows. Its first attempt may have been ``sent``."""
         clock = the_loop().time
-        began, named = clock(), []
+        began = clock() if sent is None else sent.at
         for _ in range(EPOCHS_MAX):
-            named.append(self._epoch)
-            reply = await self._call("cacheWrite", fields | {"epoch": named[-1]}, retry_unknown=True, fenced=False)
+            write = TrackedWrite(fields, epoch=epoch)
+            if sent is None:
+                reply = await self._call("cacheWrite", write, retry_unknown=True, fenced=False)
+            else:
+                reply = await self._caller.finish_write("cacheWrite", write, sent)
             if reply.new_epoch is None:
                 return reply
             self._epoch = reply.new_epoch
-            # An attempt whose reply was lost may have been done. Another leadership has none of its effect.
-            has_met_this_leadership = any(abs(reply.new_epoch - epoch) < EPOCHS_APART for epoch in named)
-            if has_met_this_leadership and clock() - began >= EPOCH_S_MIN and fields["type"] in _COUNTED_ONCE:
-                raise OutcomeUnknownError(_FORGOTTEN)
+            is_in_doubt = write.may_be_done and epoch != 0 and fields["type"] not in _REMOVALS  # no leader has epoch 0
+            is_same_leadership = abs(reply.new_epoch - epoch) < EPOCHS_APART
+            would_remember = is_same_leadership and clock() - began < EPOCH_S_MIN
+            if is_in_doubt and not would_remember:
+                if is_same_leadership and fields["type"] in _COUNTED_ONCE:
+                    raise OutcomeUnknownError(_FORGOTTEN)
+                return await self._drop(fields)
+            epoch, sent = reply.new_epoch, None
         text = f"the cache has had {EPOCHS_MAX} leaders during one write"
         raise UnavailableError(text)
+
+    async def _drop(self, fields: dict[str, Any]) -> _Dropped:
+        """
+        End a write that others may have seen and undone already, without storing anything.
+
+        A delete excludes its late copies. For a set, the delete also removes the values that the set was to replace.
+        """
+        self._abandon(fields["client_id"], fields["request_id"])
+        keys = fields["keys"] if fields["type"] == "SET" else []
+        await self._write_after_abandoned(
+            {"cache": fields["cache"], "type": "DELETE", "keys": keys, "now_ms": fields.get("now_ms")}
+        )
+        number = fields["delta"] if fields["type"] == "INCREMENT_OR_ADD" else None
+        return _Dropped(range(len(fields["keys"])), number)
 
     async def _call(self, method: str, fields: dict[str, object], **options: bool) -> Any:
         if not self._caller.nodes.topology.wants_leader and not _is_in_finalizer():

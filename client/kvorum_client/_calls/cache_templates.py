@@ -11,10 +11,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 DEADLINE_MS: Final = 1000
-"""The client waits only a moment for such a call, and then makes it in the general way."""
-
-UNUSUAL: Final = ()
-"""Stands for a whole reply of another form, such as a refusal."""
+"""For the first attempt. Any further one is made in the general way."""
 
 _STRING, _I32, _I64, _BOOL, _STRUCT, _LIST = 11, 8, 10, 2, 12, 15
 _CALL, _REPLY = 1, 2
@@ -58,6 +55,8 @@ class Requests:
     """Those of one cache."""
 
     def __init__(self, name: bytes, max_bytes: int | None, max_entries: int | None) -> None:
+        self.fields: dict[str, object] = {"cache": name, "max_bytes": max_bytes, "max_entries": max_entries}
+        """What each write says of its cache."""
         cache = _field(_STRUCT, 1) + _string(1, name)
         self._get = cache + _list_of_one(2, _STRING)
         self._set = cache + _string(2, b"SET") + _list_of_one(3, _STRING)
@@ -92,16 +91,17 @@ class Template:
     name: str
     head: bytes
     """Of a call, before its sequence number."""
+    is_write = False
 
     @staticmethod
-    def take(data: bytes, sequence: int) -> tuple[Any] | None:
+    def take(data: bytes, sequence: int) -> tuple[Any, ...] | None:
         """The result, if these bytes are exactly the usual reply to this call."""
         raise NotImplementedError
 
     @classmethod
-    def decode(cls, message: bytes, sequence: int) -> tuple[Any, ...]:
-        """The same for bytes that are one whole message; else `UNUSUAL`."""
-        return cls.take(message, sequence) or UNUSUAL
+    def decode(cls, message: bytes, sequence: int) -> tuple[Any, ...] | None:
+        """The same for bytes that are one whole message."""
+        return cls.take(message, sequence)
 
 
 class Get(Template):
@@ -121,14 +121,15 @@ class Get(Template):
 
 
 class Set(Template):
-    """Its result is the number of entries that it has evicted."""
+    """Its result says how many entries it has evicted, and how many values were dropped."""
 
     name, head = "cacheWrite", _WRITE
+    is_write = True
 
     @staticmethod
-    def take(data: bytes, sequence: int) -> tuple[int] | None:
+    def take(data: bytes, sequence: int) -> tuple[int, int] | None:
         """See `Template.take`."""
         head = _WRITTEN + _u32(sequence) + _ONE_CHANGED
         if data.startswith(head) and data[len(head) + 4 :] == _END:
-            return (int.from_bytes(data[len(head) : len(head) + 4]),)
+            return int.from_bytes(data[len(head) : len(head) + 4]), 0
         return None

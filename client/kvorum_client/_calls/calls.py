@@ -118,6 +118,13 @@ class Sent:
     """The request, if it is too large for a line."""
 
 
+class TrackedWrite(dict[str, object]):
+    """The fields of a write whose caller must know of the attempts before the last one."""
+
+    may_be_done = False
+    """Whether an attempt has ended with an unknown outcome."""
+
+
 class _Failures:
     """What the failed attempts of one call have shown."""
 
@@ -503,6 +510,8 @@ class Caller:
                 problem = failure
             retry = self._judge(problem, kind, pool, seen)
             failed.add(problem, retry, pool.endpoint, repeatable=repeatable, closed=self._closed)
+            if isinstance(fields, TrackedWrite):
+                fields.may_be_done |= failed.unknown
             if not await self._goes_on(method.name, retry, failed, deadline):
                 break
             pool = sent = None

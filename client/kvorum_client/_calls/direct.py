@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
     from kvorum_client._base.inline import Host
     from kvorum_client._calls.cache_templates import Template
+    from kvorum_client._calls.calls import TrackedWrite
     from kvorum_client._calls.sessions import Lane
     from kvorum_client._connections.line import Line
     from kvorum_client._connections.pool import NodePool
@@ -36,7 +37,7 @@ _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 _AT_LEADER: Final = (CallKind.WRITE, CallKind.CACHE)
 
 _LATE_PAUSE_S: Final = 1.0
-"""After a late reply, `DirectCaller.try_here` sends nothing for so long: a busy node must not get each call twice."""
+"""After a failed read, `DirectCaller.try_here` sends nothing for so long: a busy node must not get each read twice."""
 
 
 class DirectCaller(Caller):
@@ -155,11 +156,12 @@ class DirectCaller(Caller):
             self.news += 1
         return reply
 
-    def try_here(self, template: type[Template], body: bytes) -> tuple[Any, ...]:
+    def try_here(self, template: type[Template], body: bytes) -> tuple[Any, ...] | Sent:
         """
         Send a prepared call of the cache from this thread, to the node that has answered last.
 
-        Gives its result, or else an empty tuple. The node may then have done the call all the same, or do it later.
+        Gives its result, or an empty tuple if the call can begin anew. A write that was sent and lacks the usual reply
+        gives its attempt instead, for `finish_write`.
         """
         now = monotonic()
         pool = self.nodes.ready(now, prefer_leader=True) if now >= self._tries_again_at else None
@@ -175,15 +177,17 @@ class DirectCaller(Caller):
 
     def _try_on_line(
         self, template: type[Template], body: bytes, pool: NodePool, held: list[Line], now: float
-    ) -> tuple[Any, ...]:
+    ) -> tuple[Any, ...] | Sent:
         (line,) = held
         connection, result = line.connection, ()
         if connection.node_id == self.informants.latest and connection.is_known() and line.is_quiet():
             sequence = connection.next_sequence()
             result = line.exchange(template, sequence, b"".join((template.head, sequence.to_bytes(4), body)))
             if result is None:
+                sent = Sent(pool, line, sequence, now, min(self.settings.timeout_s, self.settings.attempt_timeout_s))
+                if template.is_write:
+                    return sent
                 self._tries_again_at = now + _LATE_PAUSE_S
-                sent = Sent(pool, line, sequence, now, self.settings.attempt_timeout_s)
                 asyncio.run_coroutine_threadsafe(self._await_late_reply(sent, template.name), line.loop)
                 held.clear()
                 return ()
@@ -192,6 +196,15 @@ class DirectCaller(Caller):
         held.clear()
         pool.lines.give_back(line)
         return result
+
+    async def finish_write(self, name: str, fields: TrackedWrite, sent: Sent) -> Any:
+        """Go on with a write that `try_here` has sent. The fields must say what the prepared bytes said."""
+        host = here.host
+        if host is None or host.spare is not None or (self.holds_up_node is not None and self.holds_up_node()):
+            sent.line.drop()  # this caller cannot wait for the line's loop
+            fields.may_be_done = True
+            return await self.call(name, fields, retry_unknown=True, fenced=False)
+        return host.call(self._go_on(host, name, fields, sent, sent.at + self.settings.timeout_s, at_leader=True))
 
     async def _await_late_reply(self, sent: Sent, name: str) -> None:
         """Nobody needs the reply, but the connection can go on after it."""

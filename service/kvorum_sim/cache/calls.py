@@ -38,6 +38,8 @@ class Call:
     is_ok: bool = False
     result: int | None = None
     """The number of the write whose value was read, the sum of an increment, or how many keys an add has changed."""
+    is_dropped: bool = False
+    """Whether a write was told that it is not stored. It may have been stored for a while."""
 
     def has_returned_before(self, moment: Moment) -> bool:
         """Whether it had succeeded by then."""
@@ -45,5 +47,7 @@ class Call:
 
     def __str__(self) -> str:
         outcome = f"gave {self.result}" if self.is_ok else "was given up"
+        if self.is_dropped:
+            outcome = "was dropped"
         times = f"from {self.begun.seconds:.4f} to {self.ended.seconds:.4f} s"
         return f"call {self.number} ({self.kind} of {self.key.decode()} by {self.program}, {times}, {outcome})"

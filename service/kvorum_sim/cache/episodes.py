@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.core.ids import NodeId
+    from kvorum_sim.cache.calls import Call
     from kvorum_sim.cache.programs import Record
 
 ELECTION_S: Final = 3.0
@@ -49,6 +50,8 @@ class Episodes:
             "returning leader": self._returning_leader,
             "late write": self._late_write,
             "lost reply": self._lost_reply,
+            "late reply": self._late_reply,
+            "reply lost with its leader": self._reply_lost_with_its_leader,
         }
 
     async def play(self, kind: str) -> bool:
@@ -174,16 +177,69 @@ class Episodes:
         await asyncio.gather(lose_replies(), program.call("INCREMENT_OR_ADD"), program.call("ADD"))
         return self._world.probes[Probe.CACHE_REPEATED] > before
 
+    async def _late_reply(self, leader: NodeId) -> bool:
+        """While a thread waits for the reply to its set, another program reads the value and deletes it."""
+        node_id, key = self._chance.choice(self._world.node_ids), self._key()
+        writer, other = self._program_at(node_id, blocks=True), self._program_at(leader)
+        before = self._world.probes[Probe.CACHE_LATE_SET]
+        write = await self._begin_unanswered(writer, "SET", key)
+        was_read = await self._read_and_remove(other, key)
+        self._sockets.heal(node_id, writer.place)
+        await write
+        await other.call("strict read", key)
+        return was_read and self._world.probes[Probe.CACHE_LATE_SET] > before
+
+    async def _reply_lost_with_its_leader(self, old: NodeId) -> bool:
+        """Another program sees a set, an add and an increment. Their clients repeat them at the next leader."""
+        heir, before = self._follower(old), self._world.probes[Probe.CACHE_OTHER_EPOCH]
+        setter, adder, counter, other = map(self._program_at, (old, old, old, heir))
+        keys = set_key, added_key = self._key(), self._key()
+        writes = await asyncio.gather(
+            self._begin_unanswered(setter, "SET", set_key),
+            self._begin_unanswered(adder, "ADD", added_key),
+            self._begin_unanswered(counter, "INCREMENT_OR_ADD"),
+        )
+        were_read = await asyncio.gather(*(self._read_and_remove(other, key) for key in keys))
+        await other.call("INCREMENT_OR_ADD")
+        self._hand_over(old, heir)
+        await self._waited_for(lambda: self._leader() == heir)
+        if self._chance.random() < 0.5:
+            await other.call("SET", set_key)
+        for writer in (setter, adder, counter):
+            self._move(writer, heir)
+            self._sockets.heal(old, writer.place)
+        await asyncio.gather(*writes)
+        await asyncio.gather(other.call("INCREMENT_OR_ADD"), *(other.call("strict read", key) for key in keys))
+        return any(were_read) and self._world.probes[Probe.CACHE_OTHER_EPOCH] > before
+
     # --- their steps ---
+
+    async def _begin_unanswered(self, writer: Program, kind: str, key: bytes = b"") -> asyncio.Future[Call]:
+        """Cut the way back from the writer's node, and send a write. Whatever the writer sends next is late."""
+        await writer.call("SET", self._key())
+        await asyncio.sleep(READS_APART_S)
+        await writer.call("SET", self._key())  # now the client knows its node and the epoch, and has a line
+        self._sockets.cut(self._sockets.tunnels[writer.place], writer.place)
+        write = asyncio.ensure_future(writer.call(kind, key))
+        await asyncio.sleep(READS_APART_S / 10)
+        self._sockets.hold(writer.place, PATIENCE_S)
+        await asyncio.sleep(READS_APART_S)
+        return write
+
+    async def _read_and_remove(self, program: Program, key: bytes) -> bool:
+        """Returns whether the read has found a value."""
+        read = await program.call("plain read", key)
+        await program.call(self._chance.choice(("DELETE", "DELETE", "CLEAR")), key)
+        return read.result is not None
 
     def _key(self) -> bytes:
         return b"key %d" % next(self._numbers)
 
-    def _program_at(self, node_id: NodeId) -> Program:
+    def _program_at(self, node_id: NodeId, *, blocks: bool | None = None) -> Program:
         """A new program that reaches only this node."""
         place = f"program {next(self._numbers)}"
         self._sockets.tunnels[place] = node_id
-        self._programs.append(Program(self._record, place, [f"{SERVICE}:9090"]))
+        self._programs.append(Program(self._record, place, [f"{SERVICE}:9090"], blocks=blocks))
         return self._programs[-1]
 
     def _move(self, program: Program, node_id: NodeId) -> None:

@@ -2,7 +2,7 @@
 Checks the promises of the memory cache (docs/guarantees.md) against what programs were told.
 
 The judge sees only calls and elections. Each value is the number of the call that wrote it, and each increment of a
-counter has a digit of its own.
+counter has a digit of its own. A write takes effect once, so it lies before the end of any read that has seen it.
 """
 
 from __future__ import annotations
@@ -47,6 +47,11 @@ class Judge:
                 self._known[call.program, seen] = min(call.ended, self._known.get((call.program, seen), NEVER))
         self._clears = [call for call in calls if call.kind == "CLEAR"]
         self._settled = {call: self._settled_at(call) for call in calls if call.kind not in READS}
+        self._first_read: dict[int, Moment] = {}
+        """When a read first returned the value of a write, by the write's number."""
+        for call in calls:
+            if call.kind in READS and call.result is not None:
+                self._first_read[call.result] = min(call.ended, self._first_read.get(call.result, NEVER))
 
     def _settled_at(self, write: Call) -> Moment:
         """From when on a write cannot take effect any more."""
@@ -60,18 +65,18 @@ class Judge:
         for calls in self._by_key.values():
             changes = [call for call in calls if call.kind in ("SET", "DELETE")] + self._clears
             for call in calls:
-                if call.is_ok:
+                if call.is_ok and not call.is_dropped:
                     yield from self._of_call(call, calls, changes)
 
     def _of_call(self, call: Call, of_its_key: list[Call], changes: list[Call]) -> Iterator[str]:
         if call.kind == "ADD":
-            yield from self._of_add(call, of_its_key)
+            yield from self._of_add(call, [other for other in of_its_key if other.kind == "ADD"])
         elif call.kind == "INCREMENT_OR_ADD":
             yield from self._of_increment(call, of_its_key)
         elif call.kind in READS and call.result is None:
             yield from self._of_miss(call, changes)
         elif call.kind in READS:
-            yield from self._of_hit(call, changes)
+            yield from self._of_hit(call, of_its_key, changes)
 
     # --- reads ---
 
@@ -91,20 +96,21 @@ class Judge:
             return "its program knew of that"
         return ""
 
-    def _of_hit(self, read: Call, changes: list[Call]) -> Iterator[str]:
-        source = next((call for call in changes if call.kind == "SET" and call.number == read.result), None)
+    def _of_hit(self, read: Call, of_its_key: list[Call], changes: list[Call]) -> Iterator[str]:
+        source = next((call for call in of_its_key if call.kind in ("SET", "ADD") and call.number == read.result), None)
         if source is None or source.begun > read.ended:
             yield f"{read} has a value that nobody had written"
             return
         for newer in changes:
-            if not (newer.has_returned_before(read.begun) and self._precedes(source, newer)):
+            is_newer = self._precedes(source, newer) or self._first_read[source.number] < newer.begun
+            if not (is_newer and newer.has_returned_before(read.begun)):
                 continue
             if why := self._why_seen(newer, read):
                 yield f"{read} has the older value of {source}, although {newer} had returned, and {why}"
             self.probes[Probe.CACHE_STALE] += 1
 
     def _of_miss(self, read: Call, changes: list[Call]) -> Iterator[str]:
-        removals = [call for call in changes if call.kind != "SET" and call.begun < read.ended]
+        removals = [call for call in changes if _may_remove(call) and call.begun < read.ended]
         for write in changes:
             if not (write.kind == "SET" and _is_there_for(write, read) and self._why_seen(write, read)):
                 continue
@@ -118,11 +124,17 @@ class Judge:
         if total >= BASE * max(other.delta for other in others if other.begun < increment.ended):
             yield f"{increment} has a sum that nobody had added"
         for other in others:
-            times = total // other.delta % BASE
+            times = _times_in(increment, other)
             if times > 1:
                 yield f"{other} counts {times} times in {increment}"
             elif not times and (other is increment or _is_there_for(other, increment)):
                 yield f"{other} is missing in the sum of {increment}"
+            if other.is_ok and not other.is_dropped and _under_two_leaders(other, increment):
+                yield from (
+                    f"{each} counts under two leaders: in {other}, and in {increment}"
+                    for each in others
+                    if _times_in(other, each) and _times_in(increment, each)
+                )
 
     def _of_add(self, add: Call, others: list[Call]) -> Iterator[str]:
         rivals = [other for other in others if other is not add and other.begun < add.ended]
@@ -133,14 +145,27 @@ class Judge:
                 yield f"{add} and {rival} have both won within one leadership"
 
 
+def _times_in(summed: Call, increment: Call) -> int:
+    return (summed.result or 0) // increment.delta % BASE
+
+
+def _may_remove(change: Call) -> bool:
+    """A set that is dropped deletes its key. One that was given up may have been dropped."""
+    return change.kind != "SET" or change.is_dropped or not change.is_ok
+
+
 def _is_there_for(write: Call, later: Call) -> bool:
-    """Whether a write has returned before a call, and the leader has stayed."""
-    return write.has_returned_before(later.begun) and _in_one_leadership(write, later)
+    """Whether a write was stored before a call, and the leader has stayed."""
+    return write.has_returned_before(later.begun) and not write.is_dropped and _in_one_leadership(write, later)
+
+
+def _under_two_leaders(earlier: Call, later: Call) -> bool:
+    return earlier.ended.elections < later.begun.elections
 
 
 def _may_have_won(add: Call) -> bool:
-    """An add may win under one leader, lose its reply, and then lose under the next leader."""
-    return not add.is_ok or bool(add.result) or add.begun.elections != add.ended.elections
+    """An add may win under one leader, lose its reply, and then be dropped."""
+    return not add.is_ok or bool(add.result) or add.is_dropped
 
 
 def _in_one_leadership(one: Call, other: Call) -> bool:

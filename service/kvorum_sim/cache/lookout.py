@@ -1,15 +1,17 @@
-"""Counts the hard situations that the nodes' caches meet. It changes nothing, and the judge does not rely on it."""
+"""Counts the hard situations that nodes and clients meet. It changes nothing, and the judge does not rely on it."""
 
 from __future__ import annotations
 
 from contextlib import contextmanager
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from kvorum.cache.forwarding import Forwarder
 from kvorum.cache.leader import Leader
 from kvorum.cache.outcomes import Outcomes
 from kvorum.cache.requests import FIRST_WRITE, Reply
+from kvorum_client._calls.cache_templates import Get, Set
+from kvorum_client._connections.line import Line
 from kvorum_sim.probes import Probe
 
 if TYPE_CHECKING:
@@ -17,6 +19,7 @@ if TYPE_CHECKING:
 
     from kvorum.cache.requests import Pending, Request
     from kvorum.core.errors import Refusal
+    from kvorum_client._connections.line import ReplyReader
     from kvorum_sim.world import World
 
 
@@ -56,5 +59,23 @@ def lookout(world: World) -> Iterator[None]:
         patch.object(Leader, "serve", watched_serve),
         patch.object(Outcomes, "known", watched_known),
         patch.object(Forwarder, "forward", watched_forward),
+        _watched_lines(world),
     ):
+        yield
+
+
+@contextmanager
+def _watched_lines(world: World) -> Iterator[None]:
+    exchange = Line.exchange
+    answered: dict[object, str] = {Get: Probe.CACHE_QUICK_GET, Set: Probe.CACHE_QUICK_SET}
+
+    def watched_exchange(self: Line, method: ReplyReader, sequence: int, request: bytes) -> Any:
+        reply = exchange(self, method, sequence, request)
+        if reply:
+            world.probes[answered.get(method, Probe.CACHE_ON_LINE)] += 1
+        elif method is Set and not self.received:
+            world.probes[Probe.CACHE_LATE_SET] += 1
+        return reply
+
+    with patch.object(Line, "exchange", watched_exchange):
         yield

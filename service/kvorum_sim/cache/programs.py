@@ -10,7 +10,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.operations import Consistency
 from kvorum_client import InvalidRequestError, KvorumError, ProtocolViolationError
+from kvorum_client._calls.cache_templates import Requests
 from kvorum_client.errors import NotOfferedError
+from kvorum_sim.blocking.host import Host
+from kvorum_sim.blocking.threads import in_thread
 from kvorum_sim.cache.calls import NEVER, READS, Call, Moment
 from kvorum_sim.cache.judge import BASE
 from kvorum_sim.linearizability import Outcome
@@ -45,6 +48,8 @@ _WEIGHTS: Final = {
     "tell": 1,
     "ask": 1,
 }
+_VALUES: Final = b"values"
+_REQUESTS: Final = Requests(_VALUES, None, None)
 _DEFECTS: Final = (InvalidRequestError, NotOfferedError, ProtocolViolationError)
 
 
@@ -66,35 +71,42 @@ class Record:
         return Moment(next(self._order), self.world.now() - self.world.loop.start, self.world.elections)
 
     def begin(self, program: str, kind: str, key: bytes) -> Call:
-        """Note a call. An increment and an add get the key whose turn it is."""
+        """Note a call. An increment, and an add without a key, get the key whose turn it is."""
         call = Call(len(self.calls), program, kind, key, self.moment())
         if kind == "INCREMENT_OR_ADD":
             counter, digit = divmod(next(self._increments), DIGITS)
             call.key, call.delta = b"counter %d" % counter, BASE**digit
-        elif kind == "ADD":
+        elif kind == "ADD" and not key:
             call.key = b"lock %d" % (next(self._adds) // RIVALS)
         self.calls.append(call)
         return call
 
 
 class Program:
-    """One client, at a place in the network."""
+    """One client, at a place in the network. One that ``blocks`` calls from threads; by default every second does."""
 
-    def __init__(self, record: Record, place: str, endpoints: list[str]) -> None:
+    def __init__(self, record: Record, place: str, endpoints: list[str], *, blocks: bool | None = None) -> None:
         world = record.world
         assert world.clients is not None, "a world with an edge"
         self.place = place
         self._record, self._world = record, world
         self._chance = random.Random(f"{world.seed} {place}")
         timeout_s, attempt_timeout_s = self._chance.choice(((5.0, 1.5), (5.0, 0.5), (1.5, 0.5)))
-        self.client = world.clients.new_client(
-            place, endpoints, f"{world.seed} {place} client", timeout_s=timeout_s, attempt_timeout_s=attempt_timeout_s
-        )
+        if blocks is None:
+            blocks = self._chance.choice((True, False))
+        self._host = Host(world.loop) if blocks else None
+        times = {"timeout_s": timeout_s, "attempt_timeout_s": attempt_timeout_s}
+        self.client = world.clients.new_client(place, endpoints, f"{world.seed} {place} client", self._host, **times)
+        self._cache = self.client._cache  # noqa: SLF001 - as the back ends do
+
+    async def _run(self, work: Coroutine[Any, Any, Any]) -> Any:
+        host = self._host
+        return await (work if host is None else in_thread(lambda: host.run(work)))
 
     # --- calls of the cache ---
 
     async def call(self, kind: str, key: bytes = b"", patience_s: float = math.inf) -> Call:
-        """Make a call. After ``patience_s`` it is cancelled, and the program goes on without waiting for its end."""
+        """Make a call. After ``patience_s`` it is cancelled, and an async program does not wait for its end."""
         call = self._record.begin(self.place, kind, key)
         if patience_s == math.inf:
             await self._make(call)
@@ -102,6 +114,8 @@ class Program:
         task = asyncio.ensure_future(self._make(call))
         await asyncio.wait((task,), timeout=patience_s)
         if task.cancel():
+            if self._host is not None:
+                await asyncio.wait((task,))
             self._end(call, Outcome.UNKNOWN)
         else:
             task.result()
@@ -122,28 +136,41 @@ class Program:
         assert call.ended is NEVER, f"{call} goes on after it was cancelled"
         call.ended, call.is_ok = self._record.moment(), outcome == Outcome.OK
         self._world.outcomes[outcome] += 1
+        self._world.probes[Probe.CACHE_DROPPED] += call.is_dropped
         self._world.remark(str(call))
 
     async def _read(self, call: Call) -> int | None:
-        fields: dict[str, object] = {"cache": b"values", "keys": [call.key]}
-        if self._chance.random() < 0.2:  # a node reads several keys in a later turn
-            fields["keys"] = [call.key, b"never written"]
+        fields: dict[str, object] = {"cache": _VALUES, "keys": [call.key]}
+        found: tuple[Any, ...] = ()
         if call.kind == "strict read":
             fields["consistency"] = Consistency.READ_INDEX
-        reply = await self.client._cache.read("cacheGet", fields)  # noqa: SLF001 - as the back ends do
-        value = reply.results[0].value
+        if self._chance.random() < 0.2:  # a node reads several keys in a later turn
+            fields["keys"] = [call.key, b"never written"]
+        elif self._host is not None and call.kind == "plain read":
+            found = await in_thread(lambda: self._cache.try_get(_REQUESTS, call.key))
+        value = found[0] if found else (await self._run(self._cache.read("cacheGet", fields))).results[0].value
         return None if value is None else int(value)
 
     async def _write(self, call: Call) -> int | None:
-        is_never_cleared = call.kind in ("ADD", "INCREMENT_OR_ADD")
+        value, host = b"%d" % call.number, self._host
+        if host is not None and call.kind == "SET":
+            counts = await in_thread(
+                lambda: self._cache.try_set(_REQUESTS, call.key, value, None, lambda work, _: host.run(work))
+            )
+            if counts:
+                _, dropped = counts
+                call.is_dropped = bool(dropped)
+                return 1 - dropped
+        is_never_cleared = call.key.startswith((b"counter", b"lock"))
         fields: dict[str, object] = {
-            "cache": b"numbers" if is_never_cleared else b"values",
+            "cache": b"numbers" if is_never_cleared else _VALUES,
             "type": call.kind,
             "keys": [] if call.kind == "CLEAR" else [call.key],
-            "values": [b"%d" % call.number] if call.kind in ("SET", "ADD") else [],
+            "values": [value] if call.kind in ("SET", "ADD") else [],
             "delta": call.delta,
         }
-        reply = await self.client._cache.write(fields)  # noqa: SLF001 - as the back ends do
+        reply = await self._run(self._cache.write(fields))
+        call.is_dropped = bool(reply.dropped)
         result: int | None = reply.number if call.delta else reply.changed
         return result
 
@@ -152,11 +179,11 @@ class Program:
     async def tell(self, write: Call) -> None:
         """Say in the store that a write has returned, as the release of a lock does."""
         if write.is_ok:
-            await _unless_it_fails(self.client.set(NEWS, b"%d" % write.number))
+            await _unless_it_fails(self._run(self.client.set(NEWS, b"%d" % write.number)))
 
     async def ask(self) -> Call | None:
         """Look in the store which write has returned."""
-        news = await _unless_it_fails(self.client.get(NEWS))
+        news = await _unless_it_fails(self._run(self.client.get(NEWS)))
         return None if news is None else self._learn(news)
 
     async def listen(self) -> None:
@@ -191,7 +218,7 @@ class Program:
             if kind == "tell":
                 await self.tell(await self.call("SET", chance.choice(KEYS)))
             elif kind != "ask":
-                await self.call(kind, chance.choice(KEYS), chance.choice(PATIENCES_S))
+                await self.call(kind, b"" if kind == "ADD" else chance.choice(KEYS), chance.choice(PATIENCES_S))
             elif write := await self.ask():
                 await self.call("plain read", write.key)
 

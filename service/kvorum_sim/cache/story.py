@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from kvorum.cache import outcomes
 from kvorum_sim import nemesis
+from kvorum_sim.blocking.host import simulated_system
 from kvorum_sim.cache.episodes import Episodes
 from kvorum_sim.cache.judge import Judge
 from kvorum_sim.cache.lookout import lookout
@@ -23,7 +24,9 @@ if TYPE_CHECKING:
 
 ANY: Final = "memory cache"
 """As the only kind of fault, this leaves the choice to the seed."""
-EPISODES: Final = ("deposed leader", "returning leader", "late write", "lost reply")
+_CHANGE_THE_LEADER: Final = ("deposed leader", "returning leader", "reply lost with its leader")
+_HOLD_A_MESSAGE: Final = ("late write", "lost reply", "late reply")
+EPISODES: Final = (*_CHANGE_THE_LEADER, *_HOLD_A_MESSAGE)
 KINDS: Final = (ANY, *EPISODES)
 """The faults that only these histories have."""
 OF_NODES: Final = ("crash", "pause", "partition", "one-way cut", "ring", "transfer", "planned stop", "power cut")
@@ -55,7 +58,7 @@ FINAL_TRIES: Final = 5
 def drawn_kinds(seed: int) -> tuple[str, ...]:
     """An episode that changes the leader, one that holds a message back, and a fault each of nodes and of messages."""
     chance = random.Random(f"cache {seed}")
-    return tuple(chance.choice(kinds) for kinds in (EPISODES[:2], EPISODES[2:], OF_NODES, OF_MESSAGES))
+    return tuple(chance.choice(kinds) for kinds in (_CHANGE_THE_LEADER, _HOLD_A_MESSAGE, OF_NODES, OF_MESSAGES))
 
 
 class Story:
@@ -67,7 +70,7 @@ class Story:
         self._record = record = Record(world)
         self._episodes = Episodes(record)
         known = [f"node-{node_id}:9090" for node_id in world.node_ids]
-        self._listener = Program(record, "the listener", known)
+        self._listener = Program(record, "the listener", known, blocks=False)
         self._at_one_node = []
         for node_id in world.node_ids:
             place = f"the program at node {node_id}"
@@ -82,7 +85,11 @@ class Story:
     async def play(self) -> str:
         """Play and check everything; returns why the history is inconclusive, or an empty string."""
         world = self._world
-        with lookout(world), patch.object(outcomes, "CLIENTS_MAX", world.chance.choice(CLIENTS_MAX)):
+        with (
+            simulated_system(),
+            lookout(world),
+            patch.object(outcomes, "CLIENTS_MAX", world.chance.choice(CLIENTS_MAX)),
+        ):
             world.start_all()
             await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
             listening = asyncio.ensure_future(self._listener.listen())

@@ -81,8 +81,34 @@ BUGS: Final = (
         "cache: increment repeated after its outcome is forgotten",
         0,
         "A client sends a write with a new epoch, although an attempt in the forgotten epoch may have been done.",
-        (Edit(f"{_CALLS}._in_the_epoch", (("raise OutcomeUnknownError(_FORGOTTEN)", "pass"),)),),
+        (Edit(f"{_CALLS}._in_the_epoch", ((" and clock() - began < EPOCH_S_MIN", ""),)),),
         kinds=("lost reply",),
+    ),
+    Bug(
+        "cache: set with a late reply is begun anew",
+        0,
+        "A blocking caller gives a prepared set up, and repeats it under a new identity.",
+        (
+            Edit(
+                f"{_CALLS}._finish_set",
+                (("run(self._in_the_epoch(fields, epoch, sent), None)", "None"), ("return 0, 0", "return ()")),
+            ),
+        ),
+        kinds=("late reply",),
+    ),
+    Bug(
+        "cache: set is done again by the next leader",
+        0,
+        "A set whose reply was lost with its leader stores a value that others have read and deleted.",
+        (Edit(f"{_CALLS}._in_the_epoch", (("not in _REMOVALS", "in _COUNTED_ONCE"),)),),
+        kinds=("reply lost with its leader",),
+    ),
+    Bug(
+        "cache: increment is done again by the next leader",
+        0,
+        "An increment whose reply was lost with its leader counts under both leaders.",
+        (Edit(f"{_CALLS}._in_the_epoch", (("not in _REMOVALS", 'in ("SET", "ADD")'),)),),
+        kinds=("reply lost with its leader",),
     ),
     Bug(
         "cache: given-up set overtakes a later delete",

@@ -17,6 +17,7 @@ HISTORIES = (
     ("paxos", 2, ("returning leader", "late write", "torn reply")),
     ("raft", 1, ("lost reply",)),  # the outcome of an increment is forgotten before its client repeats it
     ("raft", 3, ("late write",)),  # a delete follows the cancel of a set in the same turn of the loop
+    ("paxos", 2, ("reply lost with its leader", "late reply")),
 )
 FINDINGS = {
     "deposed leader acknowledges a delete": (0, "although call"),
@@ -25,6 +26,9 @@ FINDINGS = {
     "entries survive into a later leadership": (0, "the read is strict"),
     "increment repeated after its outcome is forgotten": (1, "counts 2 times"),
     "cancelled set is noted too late": (3, "was given up), although"),
+    "set with a late reply is begun anew": (2, "has the older value"),
+    "set is done again by the next leader": (2, "has the older value"),
+    "increment is done again by the next leader": (1, "counts under two leaders"),
     "every add wins": (0, "have both won"),
     "entries lost within a leadership": (0, "within one leadership"),
 }

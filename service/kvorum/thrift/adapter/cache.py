@@ -43,6 +43,7 @@ _WRITES: Final = {
 }
 _VALUES_OF_ONE_KEY: Final = {Kind.ADD: 1, Kind.REPLACE: 2, Kind.TOUCH: 0, Kind.INCREMENT: 0, Kind.INCREMENT_OR_ADD: 0}
 _INCREMENTS: Final = (Kind.INCREMENT, Kind.INCREMENT_OR_ADD)
+_INTERRUPTED: Final = "this node has stepped aside, or the client's rights have changed, during this write; retry"
 
 
 class CacheCall(ReadCall):
@@ -181,6 +182,17 @@ class CacheWriteCall(CacheCall, method="cacheWrite"):
             now_ms=request.now_ms or 0,
         )
         self.ask(asked)
+
+    def refused(self, refusal: Refusal) -> None:
+        """The cache knows whether the write may have been done."""
+        super().fail(refusal)
+
+    def fail(self, refusal: Refusal) -> None:
+        """A connection that ends its reads does not know that. Safety: after UNAVAILABLE, a client writes anew."""
+        is_under_way = hasattr(self, "asked")
+        if is_under_way and refusal.code == ErrorCode.UNAVAILABLE:
+            refusal = refusal._replace(code=ErrorCode.TIMEOUT, text=_INTERRUPTED)
+        super().fail(refusal)
 
     def replied(self, reply: requests.Reply) -> None:
         """Answer."""

@@ -7,7 +7,8 @@ import pytest
 import kvorum
 from kvorum.thrift.protocol.replies import cache_values_reply, cache_written_reply
 from kvorum_client._calls import direct
-from kvorum_client._calls.cache_templates import DEADLINE_MS, UNUSUAL, Get, Requests, Set
+from kvorum_client._calls.cache_templates import DEADLINE_MS, Get, Requests, Set
+from kvorum_client._calls.calls import Sent
 from kvorum_client._connections import line
 from kvorum_client._connections.wire import Method
 from kvorum_client.backends.cache import Cache
@@ -37,18 +38,18 @@ def test_prepared_calls_are_those_of_the_idl(max_bytes, max_entries, ttl_ms):
 @pytest.mark.parametrize(
     ("template", "reply", "result"),
     [
-        (Get, cache_values_reply(RAW, [b"value"]), b"value"),
-        (Get, cache_values_reply(RAW, [b""]), b""),
-        (Get, cache_values_reply(RAW, [None]), None),
-        (Set, cache_written_reply(RAW, 1, 300), 300),
+        (Get, cache_values_reply(RAW, [b"value"]), (b"value",)),
+        (Get, cache_values_reply(RAW, [b""]), (b"",)),
+        (Get, cache_values_reply(RAW, [None]), (None,)),
+        (Set, cache_written_reply(RAW, 1, 300), (300, 0)),
     ],
 )
 def test_only_the_whole_reply_to_this_call_is_taken(template, reply, result):
     """Not a part of it, nor more than it, nor the reply to another call."""
-    assert template.take(reply, SEQUENCE) == (result,)
+    assert template.take(reply, SEQUENCE) == result
     assert [template.take(reply[:length], SEQUENCE) for length in range(len(reply))] == [None] * len(reply)
     assert template.take(reply + b"\0", SEQUENCE) is None
-    assert template.decode(reply, SEQUENCE + 1) == UNUSUAL
+    assert template.decode(reply, SEQUENCE + 1) is None
 
 
 @pytest.fixture
@@ -59,29 +60,29 @@ def quick(monkeypatch):
         cache, caller, tries = Cache(db, in_memory=True, max_bytes=2000), db.db.client._caller, []
         try_on_line = caller._try_on_line
         caller._try_on_line = lambda *arguments: tries.append(try_on_line(*arguments)) or tries[-1]
-        until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [(0,)], "prepared calls")
+        until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [(0, 0)], "prepared calls")
         tries.clear()
         yield cache, tries
 
 
 def test_dropped_value_is_reported_although_its_reply_is_unusual(quick):
-    """The general call repeats the write, and reads the whole reply."""
+    """The loop reads that reply."""
     cache, tries = quick
     results = []
     until(lambda: results.append(cache.set("k", bytes(3000))) or tries, "a prepared call")
 
-    assert (tries, {*results}, cache.stats().dropped) == ([UNUSUAL], {False}, len(results))
+    assert ([*map(type, tries)], {*results}, cache.stats().dropped) == ([Sent], {False}, len(results))
     assert cache.get("k") is None
 
 
-def test_late_reply_costs_one_repeated_call_and_no_connection(quick, monkeypatch):
-    """Later calls go the general way for a while, so a busy node gets no call twice."""
+def test_late_reply_costs_one_repeated_read_and_no_connection(quick, monkeypatch):
+    """Later calls go the general way for a while, so a busy node gets no read twice."""
     cache, tries = quick
     pools = cache._connection.db.client._caller.nodes.pools.values()
     connections = [each for pool in pools for each in pool.all_connections]
     monkeypatch.setattr(line, "PATIENCE_S", 0)
     monkeypatch.setattr(direct, "_LATE_PAUSE_S", 10_000)
-    until(lambda: cache.set("k", 1) and tries, "a late reply")
+    until(lambda: cache.get("k") == 0 and tries, "a late reply")
 
     assert [cache.set("k", 2), cache.get("k")] == [True, 2]
     assert tries == [()]

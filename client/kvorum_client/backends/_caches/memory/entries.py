@@ -83,7 +83,6 @@ class MemoryEntries:
         self._codec = codec
         self._name = db.space.prefix if scope is None else db.space.pack((scope,))
         max_entries, max_bytes = (None if limit >= COUNTER_LIMIT else int(limit) for limit in limits)
-        self._budget = {"max_entries": max_entries, "max_bytes": max_bytes}
         self.requests = requests_of(self._name, max_bytes, max_entries)
         self.stats = _stats.setdefault(db.client, {}).setdefault(self._name, CacheStats())
 
@@ -130,17 +129,18 @@ class MemoryEntries:
     # --- writing ------------------------------------------------------------------------------------------------------
 
     async def _write(self, kind: str, names: Sequence[Name], **fields: object) -> Any:
-        request = {"cache": self._name, "type": kind, "keys": [*map(_key, names)], **self._budget, **fields}
+        request = {**self.requests.fields, "type": kind, "keys": [*map(_key, names)], **fields}
         request["now_ms"] = patched_wall_ms()
         reply = await cache_calls(self.db.client).write(request)
         self.stats.evictions += reply.evicted or 0
         return reply
 
-    def _count_dropped(self, count: int) -> None:
+    def count_dropped(self, count: int) -> None:
+        """Count values that were not stored, and log the first."""
         if count and not self.stats.dropped:
             log.warning(
                 "the memory cache drops a write: a value has more than %d bytes or exceeds the cache's budget, "
-                "or the node has too many caches",
+                "the node has too many caches, or the leader has changed during the write",
                 VALUE_BYTES_MAX,
             )
         self.stats.dropped += count
@@ -156,16 +156,16 @@ class MemoryEntries:
         for batch in _batches(values):
             reply = await self._write("SET", batch, values=[values[name] for name in batch], ttl_ms=_ttl_ms(until))
             dropped.update(batch[position] for position in reply.dropped or ())
-        self._count_dropped(len(dropped))
+        self.count_dropped(len(dropped))
         return dropped
 
     async def add(self, name: Name, value: bytes, until: float) -> bool:
         """Write a value if its key is missing; returns whether it did."""
         if len(value) > VALUE_BYTES_MAX:
-            self._count_dropped(1)
+            self.count_dropped(1)
             return False
         reply = await self._write("ADD", [name], values=[value], ttl_ms=_ttl_ms(until))
-        self._count_dropped(len(reply.dropped or ()))
+        self.count_dropped(len(reply.dropped or ()))
         return bool(reply.changed)
 
     async def touch(self, name: Name, until: float) -> bool:
@@ -204,7 +204,7 @@ class MemoryEntries:
         else:
             reply = await self._write("INCREMENT_OR_ADD", [name], delta=delta, ttl_ms=_ttl_ms(until))
         total: int | None = reply.number
-        self._count_dropped(total is not None and not reply.changed)
+        self.count_dropped(total is not None and not reply.changed)
         return total
 
     async def _add_here(self, name: Name, delta: Any, until: float | None) -> tuple[bool, Any]:
@@ -218,7 +218,7 @@ class MemoryEntries:
         else:
             total = self._decoded(found.value) + delta
             reply = await self._write("REPLACE", [name], values=[self._encoded(total), found.value])
-        self._count_dropped(len(reply.dropped or ()))
+        self.count_dropped(len(reply.dropped or ()))
         return bool(reply.changed or reply.dropped), total
 
     def in_own_form(self, value: bytes) -> bytes:

@@ -50,8 +50,11 @@ class MemoryCache(BlockingCache):
         if isinstance(name, SessionName) or patched_wall_ms() or until <= wall():
             return super().set(name, value, until)
         memory = self._memory
-        evicted = cache_calls(memory.db.client).try_set(memory.requests, _key(name), value, _ttl_ms(until))
-        if not evicted:
+        counts = cache_calls(memory.db.client).try_set(memory.requests, _key(name), value, _ttl_ms(until), self._run)
+        if not counts:
             return super().set(name, value, until)
-        self.stats.evictions += evicted[0]
-        return True
+        evicted, dropped = counts
+        self.stats.evictions += evicted
+        if dropped:
+            memory.count_dropped(dropped)
+        return not dropped
