@@ -6,7 +6,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._api.inspection import Inspector
-from kvorum_client._base import log_thread
+from kvorum_client._base import log_thread, usage
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
@@ -43,6 +43,7 @@ __all__ = [
     "pass_on",
     "requests_of",
     "transaction_beside",
+    "usage",
     "writes_in",
 ]
 

@@ -8,6 +8,7 @@ import pickle
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._toolkit import keep_former_paths
+from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.settings import budget, flag
 from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
 from kvorum_client.backends.connection import Connection
@@ -46,7 +47,7 @@ class Cache:
 
     @property
     def _entries(self) -> BlockingCache:
-        cache, values = self._opened, self._connection.values("kvorum.cache", self._name)
+        cache, values = self._opened, self._connection.values(subspaces.CACHE, self._name)
         if cache is None or cache.setup.values is not values:  # tests exchange the database
             setup = CacheSetup(values, self._limits, pickle, self._connection.run)
             cache = self._opened = open_cache(setup, is_in_memory=self._is_in_memory)

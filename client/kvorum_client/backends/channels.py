@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, Transaction, WatchRange
+from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._messages import settings
 from kvorum_client.backends._messages.inbox import Inbox
 from kvorum_client.backends._messages.topics import (
@@ -53,7 +54,7 @@ class _Process(Topics):
     """Changes of groups come as messages too, so they keep their place among the others."""
 
     def __init__(self, db: AsyncDatabase, layer: KvorumChannelLayer) -> None:
-        super().__init__(db / "channels" / layer.prefix, layer.expiry, layer.bytes_per_minute)
+        super().__init__(db / subspaces.CHANNELS / layer.prefix, layer.expiry, layer.bytes_per_minute)
         self.layer, self._lock, self._sweep_at = layer, threading.Lock(), 0.0
         self.inboxes: dict[str, Inbox] = {}
         self.groups: dict[str, dict[str, float]] = {}

@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._sharing.relative_paths import forget_settings, note_setting
 from kvorum_client._toolkit import keep_former_paths
+from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.session_keys import DJANGO_CACHE, SessionName
 from kvorum_client.backends._base.settings import seconds, whole_number
 from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
@@ -258,7 +259,7 @@ class KvorumCache(BaseCache):
         thread_local: bool = True,
     ) -> CacheLock:
         """Return a lock for ``with`` or ``acquire``. It is never evicted, and `clear` leaves it."""
-        db = (self._connection.blocking / "django-locks").with_codec("bytes")
+        db = (self._connection.blocking / subspaces.DJANGO_LOCKS).with_codec("bytes")
         local = threading.local() if thread_local else SimpleNamespace()
         run = partial(run_in_request, self._connection)
         return CacheLock(db, self._key(key, version)[0], timeout, sleep, blocking, blocking_timeout, local, run)

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client import KvorumError
 from kvorum_client._toolkit import PAUSE_S_MAX
+from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.settings import flag
 from kvorum_client.backends._messages import settings
 from kvorum_client.backends._messages.inbox import Inbox
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 
 class _Server(Topics):
     def __init__(self, db: AsyncDatabase, channel: str, inbox: Inbox, bytes_per_minute: int) -> None:
-        super().__init__(db / "socketio" / channel, 60, bytes_per_minute)
+        super().__init__(db / subspaces.SOCKETIO / channel, 60, bytes_per_minute)
         self._inbox = inbox
 
     def deliver(self, heard: Heard) -> None:

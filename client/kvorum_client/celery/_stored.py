@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.database import Subspace
 
+SUBSPACE: Final = "kvorum.celery"
 FORMAT: Final = 1
 LEASE_S: Final = 10.0
 DEATHS_MAX: Final = 5

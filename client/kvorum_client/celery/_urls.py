@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum_client._sharing.databases import name_of, shared_database, stand_ins, url_to_open
 from kvorum_client._sharing.relative_paths import absolute_url
 from kvorum_client._toolkit import Resolved
+from kvorum_client.celery._stored import SUBSPACE
 from kvorum_client.toolkit import check_url
 from kvorum_kombu import shown
 
@@ -18,7 +19,6 @@ if TYPE_CHECKING:
 
 __all__ = ["SUBSPACE", "broker_url", "checked", "database", "for_other_process", "shown"]
 
-SUBSPACE: Final = "kvorum.celery"
 _ONE_URL: Final = "give Celery one URL of kvorum, with commas between its hosts and no ';': kvorum://host1,host2/app"
 
 

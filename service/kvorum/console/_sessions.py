@@ -6,15 +6,30 @@ import re
 from typing import Any, Final
 
 from kvorum_client._api.inspection import Inspector
+from kvorum_client.backends._base.session_keys import SESSION_KEYS, SessionKeys
 
 HIDDEN: Final = "···· (sessions are hidden)\0".encode()
 """It sorts after every cookie, so a listing that goes on behind it skips them all."""
 
-_DJANGO, _BELOW = rb"django\.contrib\.sessions\.cache", rb"\0\x02[^\0]*\0\x02(?:value|chunks)\0\x02"
-_IN_KEY: Final = re.compile(rb"(?:%b|django-sessions%b|flask-cache%bsession:)(?=[\0-\x7f])" % (_DJANGO, _BELOW, _BELOW))
-_IN_VALUE: Final = re.compile(rb"(%b(?:d_db)?|\x02session:)[\w-]{32}" % _DJANGO)
+_BELOW: Final = r"\0\x02[^\0]*\0\x02(?:value|chunks)\0\x02"
+"""What stands between a subspace and a session's name. A bound of a range may be cut, so keys are not unpacked."""
 _BOUND_CHARACTERS: Final = 6
 """Of a cookie's 32 or more. Those of Django's engine ``cached_db`` follow four characters that are always the same."""
+
+
+def _before_cookie_in_key(keys: SessionKeys) -> bytes:
+    folder = "" if keys.has_prefix_in_key else re.escape(keys.subspace) + _BELOW
+    return f"{folder}{re.escape(keys.start)}".encode()
+
+
+def _before_cookie_in_value(keys: SessionKeys) -> bytes:
+    start_of_text = "" if keys.has_prefix_in_key else r"\x02"
+    return f"{start_of_text}{re.escape(keys.start)}(?:{re.escape(keys.copies)})?".encode()
+
+
+_OF_CACHES: Final = [keys for keys in SESSION_KEYS if keys.start]
+_IN_KEY: Final = re.compile(rb"(?:%b)(?=[\0-\x7f])" % b"|".join(map(_before_cookie_in_key, SESSION_KEYS)))
+_IN_VALUE: Final = re.compile(rb"(%b)[\w-]{32}" % b"|".join(map(_before_cookie_in_value, _OF_CACHES)))
 
 
 def masked(key: bytes, stand_in: bytes = HIDDEN) -> bytes:

@@ -1,7 +1,7 @@
 """
 What takes the space of a store, for the console and for ``kvorum space``.
 
-Nodes send keys with the lengths of their values. Each key is counted for a *part*, by the formats in docs/formats.
+Nodes send keys with the lengths of their values. The room that writes a key says for which *part* it counts.
 """
 
 from __future__ import annotations
@@ -12,17 +12,21 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.console import tree
 from kvorum.console._sessions import blurred
+from kvorum_client._base.usage import LOCKS, QUEUES, Home, Use
 from kvorum_client._calls.batches import PAGE_KEYS
-from kvorum_client.celery._stored import entry_of
-from kvorum_client.tuples import pack, unpack
+from kvorum_client.backends._base import subspaces as backends
+from kvorum_client.celery import _usage as celery
+from kvorum_client.database._aio import place as locks
+from kvorum_client.recipes import _usage as queues
+from kvorum_client.tasks._stored import usage as tasks
+from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from kvorum_client._api.inspection import Inspector
 
-RESULTS, QUEUES, DEAD, SESSIONS = "results", "queues", "dead letters", "sessions"
-CACHES, MESSAGES, LOCKS, OTHER = "caches", "messages", "locks", "other keys"
+OTHER: Final = "other keys"
 
 STEP_KEYS: Final = 5000
 STEP_PAGES: Final = 32
@@ -33,39 +37,12 @@ REST: Final = "(the rest)"
 RAW: Final = " (raw)"
 """Ends the label of keys that are no tuples."""
 
-_STRING: Final = rb"\x02(?:[^\0]|\0\xff)*+\0"
-_OF_MESSAGES: Final = rb"(?=%b\x02(?:topic|queue|members?|done|spent)\0)" % _STRING
-_HOME: Final = re.compile(
-    rb"\x02(kvorum\.(?:celery|tasks|queues|cache|locks)|django-(?:sessions|cache|locks)|flask-cache)\0(?!\xff)"
-    rb"|\x02(channels|socketio)\0%b" % _OF_MESSAGES
-)
-_PART_OF_HOME: Final = {
-    b"kvorum.celery": QUEUES,
-    b"kvorum.tasks": QUEUES,
-    b"kvorum.queues": QUEUES,
-    b"kvorum.cache": CACHES,
-    b"django-cache": CACHES,
-    b"flask-cache": CACHES,
-    b"django-sessions": SESSIONS,
-    b"django-locks": LOCKS,
-    b"kvorum.locks": LOCKS,
-    b"channels": MESSAGES,
-    b"socketio": MESSAGES,
+_OF_LOCKS: Final = Home(locks.LOCKS, lambda _: LOCKS)
+_HOMES: Final = {
+    pack((home.name,)): home for home in (*backends.HOMES, celery.HOME, queues.HOME, tasks.HOME, _OF_LOCKS)
 }
-_EXCEPTIONS: Final = {
-    b"kvorum.celery": (
-        (re.compile(rb"\x02(?:result|chord)\0").match, RESULTS),
-        (re.compile(rb"\x02aside\0").match, DEAD),
-    ),
-    b"kvorum.tasks": (
-        (re.compile(rb"\x02result\0|\x02queue\0%b\x02(?:done|cancelled)\0" % _STRING).match, RESULTS),
-        (re.compile(rb"\x02queue\0%b\x02dead\0" % _STRING).match, DEAD),
-    ),
-    b"kvorum.queues": ((re.compile(rb"%b\x02dead\0" % _STRING).match, DEAD),),
-    b"django-cache": ((re.compile(rb"django\.contrib\.sessions\.cache(?!d_db)").search, SESSIONS),),
-    b"flask-cache": ((re.compile(rb"%b\x02(?:value|chunks)\0\x02session:" % _STRING).match, SESSIONS),),
-}
-"""By home: tests of what follows it in a key, each with the part of such keys."""
+_HOME_NAME: Final = re.compile(rb"(?:%b)(?!\xff)" % b"|".join(map(re.escape, _HOMES)))
+"""Finds a home below any path. Before 0xff, a zero byte does not end its text."""
 _PREFIX: Final = re.compile(rb"\x02?[^\0-\x1f:/]{1,100}[:/]|\x02[^\0]{1,100}\0(?=[^\xff])")
 """Text up to the first colon or slash, or else the first string of a longer tuple."""
 
@@ -79,6 +56,21 @@ class Row(NamedTuple):
     bytes: int
 
 
+class _Owned(NamedTuple):
+    """What a room says of a key. ``home`` is the program's ``path`` with the name of the room's subspace."""
+
+    use: Use
+    path: bytes
+    home: bytes
+
+
+def _owned(key: bytes) -> _Owned | None:
+    for found in _HOME_NAME.finditer(key):
+        if use := _HOMES[found[0]].use_of(key[found.start() :]):
+            return _Owned(use, key[: found.start()], key[: found.end()])
+    return None
+
+
 class _Tally:
     """The sums of one step. A *home* is the subspace of a back end, a broker, queues or tasks."""
 
@@ -87,15 +79,16 @@ class _Tally:
         self._sums: dict[tuple[str, bytes], list[int]] = defaultdict(lambda: [0, 0])
         self._bodies: list[tuple[str, bytes, bytes]] = []
         """The part, home and key of what finished jobs store apart from their entries."""
-        self._letters: dict[bytes, bytes] = {}
-        """The entries of Celery's dead letters, with their homes."""
+        self._letters: dict[bytes, tuple[_Owned, Callable[[bytes], bytes]]] = {}
+        """The entries whose values name their bodies."""
 
     def add(self, key: bytes, size: int) -> None:
-        if found := _HOME.search(key):
-            name, place = found[1] or found[2], key[: found.end()]
-            part = _part_of(key, name, len(place))
-            if part in (DEAD, RESULTS):
-                self._note_body(part, name, place, key)
+        if owned := _owned(key):
+            part, place = owned.use.part, owned.home
+            for body in owned.use.bodies:
+                self._note_body(owned, body)
+            if owned.use.body_in_value:
+                self._letters[key] = owned, owned.use.body_in_value
         else:
             prefix = _PREFIX.match(key, len(self._start))
             part, place = OTHER, key[: prefix.end()] if prefix else b""
@@ -103,19 +96,8 @@ class _Tally:
         sums[0] += 1
         sums[1] += len(key) + size
 
-    def _note_body(self, part: str, name: bytes, home: bytes, key: bytes) -> None:
-        if name == b"kvorum.celery":
-            if part == DEAD:
-                self._letters[key] = home
-            return
-        try:
-            elements = unpack(key, len(home))
-        except ValueError:  # another program has written it
-            return
-        if name == b"kvorum.queues":
-            self._bodies.append((part, home, home + pack((elements[0], "value", elements[-1]))))
-        elif elements[0] == "queue":
-            self._bodies += [(part, home, home + pack((kind, elements[-1]))) for kind in ("job", "arguments")]
+    def _note_body(self, entry: _Owned, body: bytes) -> None:
+        self._bodies.append((entry.use.part, entry.home, entry.path + body))
 
     async def move_bodies(self, inspector: Inspector) -> None:
         """The key of a body does not tell its job's state. So all bodies count for the queues, until this is done."""
@@ -123,8 +105,8 @@ class _Tally:
         while letters:
             described = await inspector.describe(letters[:PAGE_KEYS])
             for key, found in zip(letters, described, strict=False):
-                home = self._letters[key]
-                self._bodies.append((DEAD, home, home + pack(("body", entry_of((), found.value or b"").id))))
+                entry, body_in = self._letters[key]
+                self._note_body(entry, body_in(found.value or b""))
             del letters[: len(described)]
         while self._bodies:
             sizes = await inspector.sizes([key for *_, key in self._bodies[:PAGE_KEYS]])
@@ -134,7 +116,7 @@ class _Tally:
             del self._bodies[: len(sizes)]
 
     def _move(self, part: str, home: bytes, size: int) -> None:
-        for sums, sign in ((self._sums[QUEUES, home], -1), (self._sums[part, home], 1)):
+        for sums, sign in ((self._sums[QUEUES.part, home], -1), (self._sums[part, home], 1)):
             sums[0] += sign
             sums[1] += sign * size
 
@@ -154,13 +136,6 @@ class _Tally:
         if text.startswith(b"\x02"):
             return f"{path}{tree.text_of(text[1:])}*"
         return f"{path}{tree.text_of(text)}*{RAW}"
-
-
-def _part_of(key: bytes, name: bytes, at: int) -> str:
-    for test, part in _EXCEPTIONS.get(name, ()):
-        if test(key, at):
-            return part
-    return _PART_OF_HOME[name]
 
 
 def path_of(subspace: bytes) -> str:

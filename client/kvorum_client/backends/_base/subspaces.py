@@ -1,0 +1,49 @@
+"""The subspaces of back ends, and what their keys are for, as ``kvorum space`` shows it."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvorum_client._toolkit import usage
+from kvorum_client.backends._base.session_keys import DJANGO_CACHE, DJANGO_ENGINE, FLASK_CACHE
+
+CACHE: Final = "kvorum.cache"
+DJANGO_LOCKS: Final = "django-locks"
+CHANNELS: Final = "channels"
+SOCKETIO: Final = "socketio"
+
+_DJANGO_SESSION: Final = DJANGO_CACHE.pattern()
+_FLASK_SESSION: Final = FLASK_CACHE.pattern()
+
+
+def _of_django_cache(key: bytes) -> usage.Use:
+    match usage.below_home(key):
+        case ("value" | "chunks", str(name), *_) if _DJANGO_SESSION.search(name):
+            return usage.SESSIONS
+    return usage.CACHES
+
+
+def _of_flask_cache(key: bytes) -> usage.Use:
+    match usage.below_home(key):
+        case (_, "value" | "chunks", str(name), *_) if _FLASK_SESSION.match(name):
+            return usage.SESSIONS
+    return usage.CACHES
+
+
+def _of_messages(key: bytes) -> usage.Use | None:
+    """A program may well have a subspace "channels" of its own."""
+    match usage.below_home(key):
+        case (str(), "topic" | "queue" | "member" | "members" | "done" | "spent", *_):
+            return usage.MESSAGES
+    return None
+
+
+HOMES: Final = (
+    usage.Home(CACHE, lambda _: usage.CACHES),
+    usage.Home(DJANGO_CACHE.subspace, _of_django_cache),
+    usage.Home(FLASK_CACHE.subspace, _of_flask_cache),
+    usage.Home(DJANGO_ENGINE.subspace, lambda _: usage.SESSIONS),
+    usage.Home(DJANGO_LOCKS, lambda _: usage.LOCKS),
+    usage.Home(CHANNELS, _of_messages),
+    usage.Home(SOCKETIO, _of_messages),
+)
