@@ -12,11 +12,21 @@ if TYPE_CHECKING:
 STORE_COPIES: Final = 2
 """The bytes in the store for each byte of a write: as the current value, and as history."""
 
-RESERVE_PARTS: Final = {b"work": 1, b"acks": 2, b"sessions": 3}
+_WORK: Final = 1
+_ACKS: Final = 2
+_SESSIONS: Final = 3
+
+RESERVE_PARTS: Final = {b"work": _WORK, b"acks": _ACKS, b"sessions": _SESSIONS}
 """By the name that a commit gives: the number in its tag. A commit that names none has 0."""
 
-_KEPT_FROM: Final = {1: 1 / 2, 2: 1 / 4, 3: 0.0}
-"""The share of the reserve that each part must leave. So results stop no ack, and workers stop no login."""
+_FLOORS: Final = {_WORK: 1 / 8, _ACKS: 1 / 8, _SESSIONS: 0.0}
+"""The share of the reserve that only this part may use. So sessions lock no worker out."""
+
+_KEPT_FROM: Final = {_WORK: 3 / 8, _ACKS: 1 / 4, _SESSIONS: 0.0}
+"""The share that a part above its floor must leave, beside the other floors. So workers stop no login."""
+
+_REFILLED_IN_TURN: Final = (_ACKS, _SESSIONS, _WORK)
+"""Acks leave nothing that lasts. Results last, so they must not get the space that sessions give back."""
 
 
 class Fullness(IntEnum):
@@ -32,15 +42,21 @@ class Reserve:
     """
     What a full store still takes of the commits that ask for it.
 
-    It counts from the size at which the store was found full. That is above the limit, by up to a write buffer.
+    Only those commits use it up. Deletes and expiry also grow the store for a while, but must stop no login.
+
+    The parts together never count more than the store has grown since it was found full. So reclaimed space comes back.
     """
 
     def __init__(self) -> None:
         self.size_bytes = 0.0
-        self.left_bytes = 0.0
+        self._spare_bytes = 0.0
         self._full_at: int | None = None
-        self._taken_bytes = 0
-        """Since the latest look. A new leader takes writes before its first one."""
+        self._used_bytes = dict.fromkeys(RESERVE_PARTS.values(), 0)
+
+    @property
+    def left_bytes(self) -> float:
+        """For all parts together."""
+        return max(0.0, min(self.size_bytes - sum(self._used_bytes.values()), self._spare_bytes))
 
     def look(self, size_bytes: float, stored_bytes: int, spare_bytes: float, *, is_in_use: bool) -> None:
         """
@@ -52,19 +68,39 @@ class Reserve:
             spare_bytes: What the volume can give at most.
             is_in_use: Whether this node leads a full store.
         """
-        start = self._full_at if is_in_use and self._full_at is not None else stored_bytes - self._taken_bytes
-        self._full_at, self._taken_bytes = start if is_in_use else None, 0
-        self.size_bytes = size_bytes
-        self.left_bytes = max(0.0, min(size_bytes, size_bytes - (stored_bytes - start), spare_bytes))
+        self.size_bytes, self._spare_bytes = size_bytes, spare_bytes
+        used_bytes = sum(self._used_bytes.values())
+        if not is_in_use:
+            self._full_at = None
+            self._refill(used_bytes)
+        elif self._full_at is None:
+            self._full_at = stored_bytes - used_bytes  # a new leader takes writes before its first look
+        else:
+            grown_bytes = stored_bytes - self._full_at
+            self._refill(max(0, used_bytes - grown_bytes))
+
+    def _refill(self, freed_bytes: int) -> None:
+        for part in _REFILLED_IN_TURN:
+            returned_bytes = min(freed_bytes, self._used_bytes[part])
+            self._used_bytes[part] -= returned_bytes
+            freed_bytes -= returned_bytes
 
     def take(self, part: int, write_bytes: int) -> bool:
         """Return whether a write fits into its part, and count the write if so."""
-        left = self.left_bytes - STORE_COPIES * write_bytes
-        if part not in _KEPT_FROM or left < _KEPT_FROM[part] * self.size_bytes:
+        needed_bytes = STORE_COPIES * write_bytes
+        if part not in self._used_bytes or needed_bytes > self._room_of(part):
             return False
-        self.left_bytes = left
-        self._taken_bytes += STORE_COPIES * write_bytes
+        self._used_bytes[part] += needed_bytes
+        self._spare_bytes -= needed_bytes
         return True
+
+    def _room_of(self, part: int) -> float:
+        floors_left = {
+            each: max(0.0, _FLOORS[each] * self.size_bytes - used) for each, used in self._used_bytes.items()
+        }
+        shared_bytes = self.left_bytes - sum(floors_left.values()) - _KEPT_FROM[part] * self.size_bytes
+        spare_bytes = self._spare_bytes if part == _ACKS else self._spare_bytes - floors_left[_ACKS]
+        return min(floors_left[part] + max(0.0, shared_bytes), spare_bytes)
 
 
 def writable_bytes(own: Fullness, own_bytes: float, others: Iterable[Fullness], quorum: int) -> float:

@@ -1,38 +1,99 @@
-"""The reserve counts from the size at which the leader found the store full."""
+"""Who may use how much of the reserve, and how it is refilled."""
 
+from itertools import permutations
 from math import inf
+
+import pytest
 
 from kvorum.core.space import RESERVE_PARTS, Reserve
 
-SESSIONS = RESERVE_PARTS[b"sessions"]
+WORK, ACKS, SESSIONS = (RESERVE_PARTS[name] for name in (b"work", b"acks", b"sessions"))
+FULL = 5000
 
 
 def left_after(reserve, stored, spare=inf, *, is_in_use=True):
-    reserve.look(100, stored, spare, is_in_use=is_in_use)
+    reserve.look(80, stored, spare, is_in_use=is_in_use)
     return reserve.left_bytes
 
 
-def test_growth_uses_the_reserve_and_reclaimed_space_refills_it():
+def use_up(reserve, part):
+    """The bytes that the part gets."""
+    return 2 * sum(reserve.take(part, 1) for _ in range(100))
+
+
+@pytest.fixture
+def reserve():
+    reserve = Reserve()
+    left_after(reserve, FULL)
+    return reserve
+
+
+@pytest.mark.parametrize("order", [*permutations((WORK, ACKS, SESSIONS))])
+def test_each_part_has_a_floor_whoever_comes_first(reserve, order):
+    """Together they get the reserve, and no more."""
+    got = {part: use_up(reserve, part) for part in order}
+
+    assert got[order[0]] == {WORK: 40, ACKS: 50, SESSIONS: 60}[order[0]]
+    assert min(got[WORK], got[ACKS]) >= 10
+    assert got[SESSIONS] >= 20
+    assert sum(got.values()) == 80
+
+
+@pytest.mark.parametrize(("before", "after"), [(20, 20), (50, 10)])
+def test_workers_leave_sessions_their_last_quarter(reserve, before, after):
+    """Also if sessions have used as much already."""
+    assert reserve.take(SESSIONS, before // 2)
+    use_up(reserve, WORK)
+    use_up(reserve, ACKS)
+
+    assert use_up(reserve, SESSIONS) == after
+
+
+def test_growth_from_deletes_and_expiry_uses_nothing(reserve):
+    """Nor does the end of that growth give anything back."""
+    assert reserve.take(SESSIONS, 5)
+
+    assert [left_after(reserve, FULL + grown) for grown in (10, 900, 10, 900)] == [70] * 4
+    assert use_up(reserve, SESSIONS) == 50
+
+
+def test_reclaimed_space_refills_the_reserve(reserve):
     """A store that shrinks gives no more than the whole reserve at once. A store that is full anew has all of it."""
-    reserve = Reserve()
-    assert [left_after(reserve, stored) for stored in (5000, 5030, 5100, 5200)] == [100, 70, 0, 0]
-    assert not reserve.take(SESSIONS, 1)
-    assert [left_after(reserve, stored) for stored in (5060, 4000, 5060)] == [40, 100, 40]
-    assert left_after(reserve, 0, is_in_use=False) == 100
-    assert [left_after(reserve, stored) for stored in (7000, 7010)] == [100, 90]
+    use_up(reserve, SESSIONS)
+    assert [left_after(reserve, FULL + grown) for grown in (60, 40, -1000)] == [20, 40, 80]
+    use_up(reserve, SESSIONS)
+    assert left_after(reserve, 0, is_in_use=False) == 80
+    assert left_after(reserve, 7000) == 80
 
 
-def test_the_volume_bounds_the_reserve():
-    """Also before the store is found full, since a burst can come between two looks."""
-    reserve = Reserve()
-    assert [left_after(reserve, 5000, spare) for spare in (30, -5)] == [30, 0]
+def test_sessions_do_not_get_the_space_that_acks_give_back(reserve):
+    """Else a flood of visitors would stop the workers after one round."""
+    stored = FULL + use_up(reserve, SESSIONS)
+    for _ in range(3):
+        assert (use_up(reserve, SESSIONS), use_up(reserve, ACKS)) == (0, 10)
+        left_after(reserve, stored)
+
+
+def test_results_do_not_get_the_space_that_sessions_give_back(reserve):
+    """Else the workers would stop logins in the end."""
+    stored = FULL + use_up(reserve, WORK)
+    for _ in range(3):
+        assert (use_up(reserve, WORK), use_up(reserve, SESSIONS)) == (0, 30)
+        left_after(reserve, stored)
+
+
+def test_the_volume_bounds_the_reserve(reserve):
+    """Also before the store is found full, since a burst can come between two looks. Acks get the last bytes."""
+    assert [left_after(reserve, FULL, spare) for spare in (30, -5)] == [30, 0]
+    assert not reserve.take(ACKS, 1)
     assert left_after(reserve, 0, 30, is_in_use=False) == 30
-    assert [reserve.take(part, 10) for part in (0, 77, RESERVE_PARTS[b"work"], SESSIONS, SESSIONS)] == [0, 0, 0, 1, 0]
+    assert [use_up(reserve, part) for part in (0, 77, SESSIONS)] == [0, 0, 10]
+    left_after(reserve, 0, 8, is_in_use=False)
+    assert [use_up(reserve, part) for part in (SESSIONS, WORK, ACKS)] == [0, 0, 8]
 
 
-def test_writes_before_a_leaders_first_look_count():
+def test_writes_before_a_leaders_first_look_count(reserve):
     """They are in the store when the count begins."""
-    reserve = Reserve()
     left_after(reserve, 0, is_in_use=False)
     assert reserve.take(SESSIONS, 20)
-    assert left_after(reserve, 5040) == 60
+    assert [left_after(reserve, FULL + 40) for _ in range(2)] == [40, 40]
