@@ -17,6 +17,7 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
 from abuse.inputs import client_inputs, streams
+from kvorum.cache.caches import Caches
 from kvorum.cache.service import CacheService
 from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.codec import TAG
@@ -251,8 +252,10 @@ def _cache_of_a_single_node(turns: Turns, scheduler: Scheduler) -> CacheService:
         clock=turns.time,
         nonce=1 << 32,
     )
-    dependencies: Any = SimpleNamespace(loop=turns, scheduler=scheduler, wall_ms=lambda: int(turns.time() * 1000))
-    return CacheService(consensus, dependencies, CACHE_BYTES, redirects=False)
+    dependencies: Any = SimpleNamespace(
+        loop=turns, scheduler=scheduler, logger=None, wall_ms=lambda: int(turns.time() * 1000)
+    )
+    return CacheService(consensus, dependencies, Caches(CACHE_BYTES), redirects=False)
 
 
 class _Silent:

@@ -205,6 +205,7 @@ class Node:
             _routing_settings(settings),
             self._listed(),
             _first_index,
+            unpatched_ms=_machine_ms if self._embedded else None,
         )
         self.consensus.upkeep.scale = self._file_sizes.tuning.scale
         self.server = ThriftServer(

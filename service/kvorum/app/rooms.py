@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
+from kvorum.cache.caches import Caches
 from kvorum.cache.service import CacheService
 from kvorum.cluster.cluster import Cluster
 from kvorum.consensus.consensus import Consensus
@@ -35,6 +37,8 @@ def connect_rooms(
     routing: RoutingSettings,
     listed: Listed,
     first_index: Callable[[], Index],
+    *,
+    unpatched_ms: Callable[[], int] | None = None,
 ) -> Rooms:
     """
     Create the rooms of one node.
@@ -46,6 +50,8 @@ def connect_rooms(
         routing: Settings of routing.
         listed: The nodes that may form a cluster.
         first_index: Draws the first log index of a cluster that this node forms.
+        unpatched_ms: The machine's date, for an embedded node, whose own date follows a test's clock. The cache needs
+            the machine's, because each of its requests brings the test's date along.
     """
     consensus = Consensus(settings, dependencies)
     cluster = Cluster(
@@ -56,7 +62,12 @@ def connect_rooms(
         randomness=dependencies.randomness,
         logger=dependencies.logger,
     )
-    cache = CacheService(consensus, dependencies, routing.cache_bytes, redirects=routing.follower_writes == "redirect")
+    cache = CacheService(
+        consensus,
+        replace(dependencies, wall_ms=unpatched_ms or dependencies.wall_ms),
+        Caches(routing.cache_bytes, is_embedded=unpatched_ms is not None),
+        redirects=routing.follower_writes == "redirect",
+    )
     cluster.peers.handlers |= cache.handlers
     consensus.after_tick.append(cache.tick)
     return Rooms(consensus, cluster, RoutingManager(routing, consensus, executor, dependencies.clock), cache)

@@ -45,7 +45,7 @@ class Cache:
         self.max_entries = math.inf
         self.used_at = 0.0
         self.test_date = 0
-        """The `Request.now_ms` of its latest request, by which it is swept."""
+        """The `Request.now_ms` of its latest write. The sweep spares what is alive at that date."""
         self.hits = self.misses = self.evictions = 0
 
     @property
@@ -60,6 +60,12 @@ class Cache:
         self.table.drop(address)
         self.evictions += is_live
         return is_live
+
+    def delete_expired(self, keys: Sequence[bytes], now: float) -> None:
+        """Delete those of the keys that have expired."""
+        for key in keys:
+            if not self.table.find(key, now):
+                self.table.remove(key)
 
     # --- reads ---
 
@@ -148,9 +154,7 @@ class Cache:
     def _delete(self, keys: Sequence[bytes], now: float) -> Reply:
         deleted = 0
         for key in keys:
-            address = self.table.find(key, now)
-            if address:
-                self.table.drop(address)
+            if self.table.remove(key) > now:
                 deleted += 1
         return Reply(changed=deleted)
 

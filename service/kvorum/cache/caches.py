@@ -1,8 +1,10 @@
 """
 All caches of a node, and how they share its memory. Times are milliseconds since 1970.
 
-A cache that exceeds its own budget evicts its own entries. If all together exceed the node's limit, the largest cache
-evicts. So no cache falls below an equal share because of the others.
+A cache that exceeds its own budget evicts its own entries. If all together exceed the node's limit, or all places are
+taken, `subspaces` says which cache gives way.
+
+A request with a test's date sees the entries as of that date. Only the node's own date deletes entries for everybody.
 """
 
 from __future__ import annotations
@@ -13,6 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.cache.cache import Cache
 from kvorum.cache.requests import Kind, Reply
+from kvorum.cache.series import Series
+from kvorum.cache.subspaces import Subspace
 from kvorum.cache.table import Pool, Table
 from kvorum_idl.values import BEHIND_ALL
 
@@ -23,7 +27,7 @@ if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
 
 CACHES_MAX: Final = 256
-"""Each cache has series of metrics, and up to 10 kB that no budget counts. A further one stores nothing."""
+"""The places of a node. Each cache takes some kilobytes that no budget counts. One without a place stores nothing."""
 
 IDLE_MS: Final = 3_600_000
 """A cache that nobody has used for this long has no share, and gives its place to a new cache."""
@@ -41,9 +45,17 @@ _STORING: Final = frozenset({Kind.SET, Kind.ADD, Kind.INCREMENT_OR_ADD})
 class Caches:
     """See the module text."""
 
-    def __init__(self, max_bytes: int) -> None:
+    def __init__(self, max_bytes: int, *, is_embedded: bool = False) -> None:
+        """An embedded node belongs to its program: what a test has read as expired stays deleted there."""
         self.max_bytes = max_bytes
-        self.by_name: dict[bytes, Cache] = {}
+        self._is_embedded = is_embedded
+        self._root = Subspace()
+        self.by_name = self._root.caches
+        self.series = Series()
+        self.refused_writes = 0
+        """Writes that stored nothing, because their cache got no place."""
+        self.last_refused = b""
+        """The name of the latest such cache."""
         self._pool = Pool(max_bytes)
         self._discarded: list[Table] = []
         """Tables that were cleared. Freeing them takes steps, and until then their bytes count."""
@@ -59,7 +71,7 @@ class Caches:
     def get(self, name: bytes, key: bytes, now: float) -> bytes | None:
         """The value of one key, as `read` would give it."""
         cache = self.by_name.get(name, self._nothing)
-        cache.used_at, cache.test_date = now, 0
+        cache.used_at = now
         value = cache.table.use(key, now)
         if value is None:
             cache.misses += 1
@@ -70,8 +82,11 @@ class Caches:
     def read(self, request: Request, now: float) -> Reply:
         """Do a request that only reads."""
         cache = self.by_name.get(request.cache, self._nothing)
-        cache.used_at, cache.test_date = now, request.now_ms
-        now = request.now_ms or now
+        cache.used_at = now
+        if request.now_ms:
+            now = request.now_ms
+            if self._is_embedded and request.kind != Kind.KEYS:
+                cache.delete_expired(request.keys, now)
         if request.kind == Kind.GET:
             return cache.get(request.keys, now)
         if request.kind == Kind.PEEK:
@@ -91,21 +106,32 @@ class Caches:
     def _open(self, request: Request, now: float) -> Cache:
         cache = self.by_name.get(request.cache)
         if cache is None:
-            if len(self.by_name) >= CACHES_MAX and not self._close_one(now):
+            if len(self.by_name) >= CACHES_MAX and not self._free_place_for(request.cache, now):
+                self.refused_writes += 1
+                self.last_refused = request.cache
                 return self._nothing
-            cache = self.by_name[request.cache] = Cache(self._pool, self.max_bytes)
+            cache = Cache(self._pool, self.max_bytes)
+            self._root.add(request.cache, cache)
+            self.series.opened(request.cache)
         cache.max_bytes = min(request.max_bytes or self.max_bytes, self.max_bytes)
         cache.max_entries = request.max_entries or math.inf
         return cache
 
-    def _close_one(self, now: float) -> bool:
-        """Forget a cache that is empty or idle; returns whether there was one."""
+    def _free_place_for(self, newcomer: bytes, now: float) -> bool:
+        """Forget a cache that is empty, idle, or beyond the share of its subspace; returns whether there was one."""
         for name, cache in self.by_name.items():
             if not cache.table.entries or now - cache.used_at > IDLE_MS:
-                self._discard(cache)
-                del self.by_name[name]
+                self._close(name)
                 return True
-        return False
+        displaced = self._root.displaced_by(newcomer)
+        if displaced is not None:
+            self._close(displaced)
+        return displaced is not None
+
+    def _close(self, name: bytes) -> None:
+        cache = self._root.remove(name)
+        self.series.closed(name, cache)
+        self._discard(cache)
 
     def _clear(self, name: bytes) -> None:
         for other, cache in self.by_name.items():
@@ -119,9 +145,9 @@ class Caches:
 
     def forget(self) -> None:
         """Forget all caches."""
-        for cache in self.by_name.values():
-            self._discard(cache)
-        self.by_name, self._sweep = {}, iter(())
+        for name in [*self.by_name]:
+            self._close(name)
+        self.series, self._sweep = Series(), iter(())
 
     # --- work in steps ---
 
@@ -139,15 +165,16 @@ class Caches:
         if self._discarded:
             self.free_discarded()
             return False, 0
-        victim = max(self.by_name.values(), key=lambda each: self._claim_of(each, now))
+        victim = self._next_to_evict(now)
         evicted = self._evict_down_to(victim, max(0, victim.table.bytes - excess), now)
         return False, evicted if victim is cache else 0
 
-    @staticmethod
-    def _claim_of(cache: Cache, now: float) -> tuple[bool, int]:
-        """The cache with the highest one evicts for the node's limit."""
-        is_idle = cache.table.entries > 0 and now - cache.used_at > IDLE_MS
-        return is_idle, cache.table.bytes
+    def _next_to_evict(self, now: float) -> Cache:
+        """The cache that evicts for the node's limit."""
+        for cache in self.by_name.values():
+            if now - cache.used_at > IDLE_MS and cache.table.entries:
+                return cache
+        return self._root.largest()
 
     @staticmethod
     def _evict_for_budget(cache: Cache, now: float) -> int:
@@ -184,7 +211,8 @@ class Caches:
         """Look at the next few entries, and delete those that have expired."""
         looked_at = 0
         for cache, table, address in islice(self._sweep, SWEPT_KEYS):
-            if table.deadline_of(address) <= (cache.test_date or now):
+            deadline = table.deadline_of(address)
+            if deadline <= now and deadline <= (cache.test_date or now):
                 table.drop(address)
             looked_at += 1
         if looked_at < SWEPT_KEYS:

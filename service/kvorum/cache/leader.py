@@ -12,7 +12,6 @@ import math
 from itertools import count
 from typing import TYPE_CHECKING, Final
 
-from kvorum.cache.caches import Caches
 from kvorum.cache.outcomes import Outcomes
 from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
 from kvorum.core.errors import ErrorCode, Refusal
@@ -22,6 +21,7 @@ from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
+    from kvorum.cache.caches import Caches
     from kvorum.cache.requests import Pending, Request
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
@@ -46,8 +46,8 @@ _UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this w
 class Leader:
     """See the module text. Every node has one, which is empty while the node does not lead."""
 
-    def __init__(self, consensus: Consensus, dependencies: Dependencies, max_bytes: int) -> None:
-        self.caches = Caches(max_bytes)
+    def __init__(self, consensus: Consensus, dependencies: Dependencies, caches: Caches) -> None:
+        self.caches = caches
         self._standing = consensus.standing
         self._reads = consensus.reads
         self._clock = consensus.clock
@@ -173,9 +173,6 @@ class Leader:
         if outcome is None:
             outcome = self.caches.write(request, self._wall_ms())
             self._outcomes.note(request, outcome)
-        if isinstance(outcome, Reply) and outcome.new_epoch:
-            pending.replied(outcome)
-            return
         evicted = yield from self._evict(request.cache, deadline)
         self._acknowledge(outcome, evicted, pending, deadline, term)
 

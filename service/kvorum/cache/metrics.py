@@ -10,7 +10,8 @@ from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cache.caches import CACHES_MAX
-from kvorum.observe.metrics import Metric, gauge
+from kvorum.cache.subspaces import NUMBER_BYTES_MAX, ZERO
+from kvorum.observe.metrics import Metric, counter, gauge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -25,11 +26,12 @@ DIGEST_CHARACTERS: Final = 12
 HEAD_BYTES: Final = 256
 """Only so much of a name is turned into text, or sent to a console."""
 
+OTHERS: Final = "#other"
+"""The label for the sum of the caches that have no series of their own."""
+_SUMMED: Final = ("bytes", "entries", "hits", "misses", "evictions")
+
 _STRING: Final = re.compile(rb"\x02((?:[^\0]|\0\xff)*+)(?:\0|\Z)")
 """A string in a packed tuple; the last one may be cut."""
-_ZERO: Final = 0x14
-"""In a packed tuple, a number of n bytes begins with this code plus n."""
-_NUMBER_BYTES_MAX: Final = 8
 
 
 def _percent_encoded(character: str) -> str:
@@ -48,11 +50,11 @@ def _parts(name: bytes) -> Iterator[str]:
     """The strings and the natural numbers with which a packed tuple begins; then all other bytes as one part."""
     while name:
         string = _STRING.match(name)
-        number_bytes = name[0] - _ZERO
+        number_bytes = name[0] - ZERO
         if string is not None:
             yield _escaped(string[1].replace(b"\0\xff", b"\0"), reserved="%#/")
             name = name[string.end() :]
-        elif 0 <= number_bytes <= _NUMBER_BYTES_MAX and number_bytes < len(name):
+        elif 0 <= number_bytes <= NUMBER_BYTES_MAX and number_bytes < len(name):
             yield f"[{int.from_bytes(name[1 : 1 + number_bytes])}]"
             name = name[1 + number_bytes :]
         else:
@@ -97,16 +99,31 @@ def _figures(cache: Cache) -> dict[str, int]:
     }
 
 
+def _rows(caches: Caches, *, named: bool) -> dict[str, dict[str, int]]:
+    """The figures by label."""
+    series = caches.series
+    labels = _labels([name for name in caches.by_name if name in series.names], named=named)
+    rows = {label: _figures(caches.by_name[name]) for name, label in labels.items()}
+    sums = series.closed_counts.copy()
+    for name in caches.by_name.keys() - series.names:
+        sums.update(_figures(caches.by_name[name]))
+    if sums:
+        rows[OTHERS] = {figure: sums[figure] for figure in _SUMMED}
+    return rows
+
+
 def cache_metrics(caches: Caches, *, named: bool) -> Iterable[Metric]:
     """The caches of this node. Unless ``named``, a digest stands for each name."""
-    rows = {label: _figures(caches.by_name[name]) for name, label in _labels(caches.by_name, named=named).items()}
+    rows = _rows(caches, named=named)
 
     def by_cache(figure: str) -> list[Sample]:
-        return [({"cache": label}, figures[figure]) for label, figures in rows.items()]
+        return [({"cache": label}, figures[figure]) for label, figures in rows.items() if figure in figures]
 
     yield gauge("kvorum_cache_limit_bytes", "The setting `cache.max_bytes`: the limit of all caches.", caches.max_bytes)
     text = "Bytes of all caches on this node, including cleared entries that are not freed yet."
     yield gauge("kvorum_cache_used_bytes", text, caches.size)
+    text = "Writes that stored nothing, because all places for caches were taken. The leader's log names the cache."
+    yield counter("kvorum_cache_refused_writes_total", text, caches.refused_writes)
     yield Metric("kvorum_cache_size_bytes", "gauge", "Bytes of a cache's entries.", by_cache("bytes"))
     text = "A cache's budget: what its program has asked for, and at most the node's limit."
     yield Metric("kvorum_cache_budget_bytes", "gauge", text, by_cache("max_bytes"))

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cache import frames
+from kvorum.cache.caches import CACHES_MAX, Caches
 from kvorum.cache.forwarding import ANSWER_S, Forwarder
 from kvorum.cache.leader import Leader, Waiting
+from kvorum.cache.metrics import text_of
 from kvorum.consensus.base.frames import CACHE, CACHE_REPLY
 from kvorum.core.errors import ErrorCode, Refusal
 
@@ -18,6 +21,9 @@ if TYPE_CHECKING:
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
 
+LOG_INTERVAL_S: Final = 60.0
+"""Between two warnings about caches without a place."""
+
 _SWITCHED_OFF: Final = Refusal(
     ErrorCode.UNSUPPORTED, "the memory cache is switched off: raise cache.max_bytes in the settings of the nodes"
 )
@@ -26,9 +32,9 @@ _SWITCHED_OFF: Final = Refusal(
 class CacheService:
     """The cache, as the Thrift edge and the peers see it."""
 
-    def __init__(self, consensus: Consensus, dependencies: Dependencies, max_bytes: int, *, redirects: bool) -> None:
+    def __init__(self, consensus: Consensus, dependencies: Dependencies, caches: Caches, *, redirects: bool) -> None:
         """With ``redirects``, a follower names the leader to its client instead of forwarding."""
-        self.leader = Leader(consensus, dependencies, max_bytes)
+        self.leader = Leader(consensus, dependencies, caches)
         self.get_at_once = self.leader.get_at_once
         self._forwarder = Forwarder(consensus, dependencies.loop.call_soon)
         self._standing = consensus.standing
@@ -36,6 +42,9 @@ class CacheService:
         self._send = consensus.manager.send
         self._clock = consensus.clock
         self._redirects = redirects
+        self._logger = dependencies.logger
+        self._logged_at = -math.inf
+        self._logged_refusals = 0
         self.handlers = {CACHE: self._request_received, CACHE_REPLY: self._forwarder.reply_received}
         """For the frames of peers, by their kinds."""
 
@@ -70,6 +79,18 @@ class CacheService:
         """Called a few times a second."""
         self._forwarder.expire(now)
         self.leader.tick()
+        if self.leader.caches.refused_writes > self._logged_refusals and now - self._logged_at >= LOG_INTERVAL_S:
+            self._log_refusals(now)
+
+    def _log_refusals(self, now: float) -> None:
+        caches = self.leader.caches
+        self._logger.warning(
+            "a memory cache is refused and stores nothing: all places are taken; use fewer key prefixes",
+            cache=text_of(caches.last_refused),
+            places=CACHES_MAX,
+            refused_writes=caches.refused_writes - self._logged_refusals,
+        )
+        self._logged_at, self._logged_refusals = now, caches.refused_writes
 
 
 class _Follower:

@@ -7,6 +7,7 @@ table. An address is valid until its entry is written or removed, or until the p
 
 from __future__ import annotations
 
+import math
 import struct
 from typing import TYPE_CHECKING, Final
 from weakref import WeakValueDictionary
@@ -111,10 +112,9 @@ class Table:
     # --- by key ---
 
     def find(self, key: bytes, now: float) -> int:
-        """The address of an entry that has not expired, or 0."""
+        """The address of an entry that has not expired, or 0. An expired entry stays: ``now`` may be a test's date."""
         address = self._index.find(key)
         if address and self.deadline_of(address) <= now:
-            self.drop(address)
             return 0
         return address
 
@@ -158,11 +158,14 @@ class Table:
         self.bytes += size
         self._pool.bytes += size
 
-    def remove(self, key: bytes) -> None:
-        """Delete an entry, if there is one."""
+    def remove(self, key: bytes) -> float:
+        """Delete an entry, also an expired one. Returns its deadline; that of a missing entry has always passed."""
         address = self._index.find(key)
-        if address:
-            self.drop(address)
+        if not address:
+            return -math.inf
+        deadline = self.deadline_of(address)
+        self.drop(address)
+        return deadline
 
     # --- the order of use ---
 

@@ -8,6 +8,7 @@ from random import Random
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from kvorum.cache import caches, series
 from kvorum.cache.caches import CACHES_MAX, Caches
 from kvorum.cache.metrics import NAME_CHARACTERS, cache_metrics, text_of
 from kvorum.cache.requests import Kind, Request
@@ -62,7 +63,7 @@ def test_figures_are_those_of_the_present_leadership():
     node.read(Request(Kind.GET, SHOP, [b"4", b"0", b"1", b"1"]), now=0)
     own = {"size_bytes": 3000, "budget_bytes": 3000, "entries": 3, "budget_entries": 7}
     own |= {"hits_total": 1, "misses_total": 3, "evictions_total": 2}
-    of_the_node = {("limit_bytes", None): 10**6, ("used_bytes", None): 3000}
+    of_the_node = {("limit_bytes", None): 10**6, ("used_bytes", None): 3000, ("refused_writes_total", None): 0}
 
     assert scrape(node) == of_the_node | {(name, "shop/django-cache"): value for name, value in own.items()}
     node.forget()
@@ -80,6 +81,25 @@ def test_names_that_read_alike_keep_their_series_apart():
     assert labels(node, named=False)[:3] == [digest, digest + "#2", digest + "#3"]
 
 
+def test_short_lived_names_make_few_series_and_leave_some_to_other_sites(monkeypatch):
+    """The later names are summed up, and their counts outlive them."""
+    monkeypatch.setattr(caches, "CACHES_MAX", 4)
+    for limit, value in {"FIRST_NAMES": 4, "SIBLINGS_MAX": 2, "NAMES_MAX": 6}.items():
+        monkeypatch.setattr(series, limit, value)
+    node, seen = Caches(10**6), set()
+    prefixes = [pack(("blog", str(number))) for number in range(10)]
+    subspaces = [pack((f"run{number}", "cache")) for number in range(10)]
+    for name in [*prefixes, SHOP, *subspaces, SHOP]:
+        fill(node, name, 1)
+        node.get(name, b"0", now=0)
+        seen.update(labels(node))
+        node.write(Request(Kind.CLEAR, name, []), now=0)
+
+    assert seen == {"blog/0", "blog/1", "blog/2", "blog/3", "shop/django-cache", "run0/cache", "#other"}
+    assert scrape(node)["hits_total", "#other"] == 6 + 9
+    assert scrape(node)["hits_total", "shop/django-cache"] == 1
+
+
 @pytest.mark.slow
 def test_any_names_give_a_bounded_number_of_short_labels():
     """Also long names that differ only at their ends."""
@@ -90,5 +110,5 @@ def test_any_names_give_a_bounded_number_of_short_labels():
 
     found = labels(node)
 
-    assert len(found) == CACHES_MAX
+    assert len(found) <= len(node.by_name) == CACHES_MAX
     assert all(label.isprintable() and 0 < len(label) <= NAME_CHARACTERS for label in found)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from random import Random
+from uuid import UUID
 
 import pytest
 
@@ -68,6 +69,7 @@ def test_entry_ends_with_its_ttl_and_an_increment_keeps_it():
     assert node.read(Request(Kind.PEEK, b"c", [b"n", b"other"]), NOW + 60) == Reply([b"", None], [40, 0])
     assert get(node, b"c", b"n", now=NOW + 99) == [b"-2"]
     assert write(node, Kind.INCREMENT, b"c", [b"n"], NOW + 100, delta=1) == Reply()
+    assert write(node, Kind.DELETE, b"c", [b"n"], NOW + 100).changed == 0
     assert node.size == 0
 
 
@@ -123,6 +125,41 @@ def test_one_cache_too_many_stores_nothing_until_another_is_empty():
     assert len(node.by_name) == CACHES_MAX
 
 
+NEIGHBOURS = {
+    "prefixes": (("shop",), lambda host: ("blog", "flask-cache", f"host{host}")),
+    "subspaces": (("shop",), lambda host: ("blog", host, "flask-cache", "")),
+    "nested": (("sites", "shop"), lambda host: ("sites", "blog", "flask-cache", f"host{host}")),
+    "root": ((), lambda host: ("flask-cache", f"host{host}")),
+    "numbers": ((-300, 1), lambda host: (-300, 2, "flask-cache", host)),
+    "bytes": ((b"\0", UUID(int=1)), lambda host: (b"\0", UUID(int=10), "flask-cache", host)),
+}
+
+
+@pytest.mark.parametrize(("shop", "blog"), NEIGHBOURS.values(), ids=NEIGHBOURS)
+def test_site_with_many_caches_has_one_share_of_the_bytes(shop, blog):
+    """Each of the blog's caches is smaller than the shop's."""
+    node, name = Caches(80_000), pack((*shop, "django-cache", ""))
+    fill(node, name, 70)
+    for host in range(20):
+        fill(node, pack(blog(host)), 5)
+
+    assert sizes(node)[name] == 40_000
+
+
+@pytest.mark.parametrize(("shop", "blog"), NEIGHBOURS.values(), ids=NEIGHBOURS)
+def test_site_with_many_caches_has_one_share_of_the_places(monkeypatch, shop, blog):
+    """The blog loses the caches that it used longest ago. The odd place does not change hands."""
+    monkeypatch.setattr(caches, "CACHES_MAX", 7)
+    node = Caches(10**6)
+    blogs = [pack(blog(host)) for host in range(9)]
+    shops = [pack((*shop, "django-cache", str(number))) for number in range(9)]
+    for turn, name in enumerate([*blogs, blogs[0], *shops, *blogs, *shops]):
+        fill(node, name, 1, now=NOW + turn)
+
+    assert {*node.by_name} == {blogs[0], *blogs[4:7], *shops[:3]}
+    assert (node.refused_writes, node.last_refused) == (2 + 6 + 5 + 6, shops[-1])
+
+
 def test_clear_empties_a_subspace_and_not_a_name_that_only_begins_alike():
     """Names are tuples."""
     node = Caches(10**6)
@@ -175,10 +212,44 @@ def test_cache_of_a_test_with_a_frozen_clock_is_not_swept_by_the_leaders_date():
     """Its entries end by the date in its requests."""
     node = Caches(10**6)
     write(node, Kind.SET, b"c", [b"k"], values=[b"v"], ttl_ms=10, now_ms=500)
+    get(node, b"c", b"k")
     for _ in range(2):
         node.sweep(NOW)
 
     assert [node.read(Request(Kind.GET, b"c", [b"k"], now_ms=at), NOW).values for at in (509, 510)] == [[b"v"], [None]]
+
+
+@pytest.mark.parametrize(
+    "asked",
+    [
+        Request(Kind.GET, b"c", [b"k"]),
+        Request(Kind.PEEK, b"c", [b"k"]),
+        Request(Kind.KEYS, b"c", [b"", b""]),
+        Request(Kind.TOUCH, b"c", [b"k"]),
+        Request(Kind.INCREMENT, b"c", [b"k"]),
+        Request(Kind.SET, b"c", [b"other"], values=[b"v"]),
+    ],
+    ids=["get", "peek", "keys", "touch", "increment", "set"],
+)
+def test_clock_that_is_ahead_ends_no_entry_for_others(asked):
+    """The test itself finds the entry expired."""
+    node = Caches(10**6)
+    write(node, Kind.SET, b"c", [b"k"], values=[b"1"], ttl_ms=10)
+    serve = node.read if asked.kind < Kind.SET else node.write
+    assert {*serve(asked._replace(now_ms=int(NOW) + 10), NOW).values} <= {None}
+    for _ in range(2):
+        node.sweep(NOW)
+
+    assert get(node, b"c", b"k") == [b"1"]
+
+
+def test_delete_under_a_clock_that_is_ahead_deletes_for_everybody():
+    """Although the entry has expired for the test."""
+    node = Caches(10**6)
+    write(node, Kind.SET, b"c", [b"k"], values=[b"v"], ttl_ms=10)
+
+    assert write(node, Kind.DELETE, b"c", [b"k"], now_ms=int(NOW) + 10).changed == 0
+    assert get(node, b"c", b"k") == [None]
 
 
 def test_pages_list_each_live_key_once(monkeypatch):
