@@ -70,7 +70,8 @@ def keep_former_paths() -> None:
 
 def _enter(former: str, module: ModuleType) -> None:
     for kind in [*vars(module).values()]:
-        if isinstance(kind, type) and kind.__module__ == module.__name__:
+        is_class = issubclass(type(kind), type)  # `isinstance` would load a lazy object, such as Django's settings
+        if is_class and kind.__module__ == module.__name__:
             line = vars(kind).get("__firstlineno__")
             kind.__module__ = former
             if line:  # Python 3.13 forgets the line with the module, and `inspect.getsource` needs it

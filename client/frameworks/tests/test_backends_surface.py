@@ -5,6 +5,7 @@ import math
 import pickle
 import re
 import struct
+import subprocess
 import sys
 import time
 import tomllib
@@ -14,8 +15,9 @@ import pytest
 from django.test import override_settings
 from limits.storage import SCHEMES
 
+from kvorum_client.backends.cache import CacheStats
 from kvorum_client.backends.connection import _databases
-from kvorum_client.backends.django import KvorumCache, SessionStore
+from kvorum_client.backends.django import KvorumCache, LockError, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.backends.limits import AsyncKvorumStorage, KvorumStorage
@@ -51,6 +53,22 @@ def test_calls_are_kept(name):
     """A signature may only accept more."""
     today = described(f"kvorum_client.backends.{name}")
     assert keeps(SIGNATURES[name], today), today
+
+
+@pytest.mark.parametrize(
+    ("kind", "module"), [(CacheStats, "_sweeper"), (LockError, "_lock"), (SessionStore, "_django_sessions")]
+)
+def test_classes_are_pickled_as_before(kind, module):
+    """During a rollout, 0.8.0 reads these pickles, and writes them."""
+    pickled = f"ckvorum_client.backends.{module}\n{kind.__name__}\np0\n.".encode()
+    assert pickle.dumps(kind, 0) == pickled
+    assert pickle.loads(pickled) is kind
+
+
+def test_django_back_end_is_imported_before_the_settings_exist(monkeypatch):
+    """A script imports first, and calls ``settings.configure`` later."""
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    subprocess.run([sys.executable, "-c", "import kvorum_client.backends.django"], check=True)
 
 
 def test_schemes_are_kept():
