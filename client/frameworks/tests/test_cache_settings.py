@@ -176,3 +176,27 @@ def test_settings_with_a_local_cache_hold_sessions_only_under_a_test_runner(monk
         SessionStore()
     monkeypatch.setattr(mail, "outbox", [], raising=False)
     assert keeps_a_session()
+
+
+@pytest.mark.parametrize("is_in_memory", [False, True])
+def test_flask_stores_nothing_for_a_time_that_has_passed(is_in_memory):
+    """Rounded up, most of these would be -1 or 0, which mean no timeout."""
+    cache = of_flask(CACHE_OPTIONS={"in_memory": is_in_memory})
+    for passed in (*(timedelta(seconds=each) for each in (-0.001, -1, -1.5, -60)), -0.5, -1.5, "-1.5"):
+        cache.set_many({"one": "old", "session:many": "old", "taken": "old"})
+
+        cache.set("one", "new", passed)
+        cache.set_many({"many": "new", "session:many": "new"}, passed)
+        assert [cache.add(key, "new", passed) for key in ("free", "taken")] == [True, False]
+        type(cache)("memory:", cache.key_prefix, in_memory=is_in_memory, default_timeout=passed).set("usual", "new")
+
+        found = cache.get_dict("one", "many", "session:many", "free", "taken", "usual")
+        assert {key: value for key, value in found.items() if value} == {"taken": "old"}, passed
+
+
+def test_flask_takes_zero_and_the_number_minus_one_for_no_timeout():
+    """As Redis's back end does."""
+    cache = of_flask()
+    for timeout in (-1, "-1", 0, timedelta(0)):
+        cache.set("page", "text", timeout)
+        assert cache._entries.deadline(("page",)) == math.inf, timeout

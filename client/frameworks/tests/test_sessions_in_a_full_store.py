@@ -1,4 +1,4 @@
-"""Users log in and out while the store refuses other writes."""
+"""Users log in and out, and views take locks, while the store refuses other writes."""
 
 import os
 from importlib import import_module
@@ -9,6 +9,7 @@ from django.test import override_settings
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client.backends.connection import _databases
+from kvorum_client.backends.django import KvorumCache as DjangoCache
 from kvorum_client.backends.flask import KvorumCache
 
 SETTINGS = "[quota]\nsoft_limit_bytes = 1\n[rocksdb]\nwrite_buffer_size_mb = 1"
@@ -54,8 +55,21 @@ def test_django_logs_in_and_out(full_url, engine, in_memory):
         assert not store().exists(key)
 
 
+def test_lock_of_the_cache_is_taken_extended_and_released(full_url):
+    """It still keeps others out."""
+    cache = DjangoCache(full_url, {})
+    other = cache.lock("checkout", blocking=False)
+
+    with cache.lock("checkout", timeout=600) as held:
+        assert [held.extend(60), held.extend(600, replace_ttl=True), held.reacquire()] == [True] * 3
+        assert not other.acquire()
+    assert other.acquire()
+    other.release()
+    assert not other.locked()
+
+
 def test_flask_keeps_sessions_and_drops_pages(full_url):
-    """Only sessions get the reserve."""
+    """A page gets no reserve."""
     cache = KvorumCache(full_url)
 
     assert [cache.set("session:abc", {"user": "ana"}), cache.set("page", "text")] == [True, False]

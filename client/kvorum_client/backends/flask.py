@@ -35,6 +35,8 @@ keep_former_paths()
 _T = TypeVar("_T")
 
 _NO_TIMEOUT: Final = (None, 0, -1)  # Redis's back end takes -1 for 0
+_PASSED: Final = -2
+"""Stands for each time that has passed. Rounded up, such a time could become one of `_NO_TIMEOUT`."""
 _SESSION: Final = FLASK_CACHE.pattern()
 _PREFIXES_KEPT: Final = 1000
 """A function as ``key_prefix`` may give new prefixes without end."""
@@ -64,8 +66,13 @@ def _run_in_request(connection: Connection, work: Coroutine[Any, Any, _T]) -> _T
 
 
 def _in_seconds(setting: str, timeout: Any) -> Any:
-    """Text and timedeltas, which not every release of cachelib reads."""
-    return math.ceil(seconds(setting, timeout)) if isinstance(timeout, str | timedelta) else timeout
+    """Text and timedeltas, which not every release of cachelib reads, and times that have passed."""
+    if not isinstance(timeout, str | timedelta | float):
+        return timeout
+    left_s = seconds(setting, timeout)
+    if left_s < 0 and (isinstance(timeout, timedelta) or left_s not in _NO_TIMEOUT):
+        return _PASSED
+    return timeout if isinstance(timeout, float) else math.ceil(left_s)
 
 
 class KvorumCache(BaseCache):

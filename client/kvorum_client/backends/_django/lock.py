@@ -8,6 +8,7 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
+from kvorum_client._toolkit import Reserved
 from kvorum_client.backends.values import _ttl_until
 from kvorum_idl._clock import monotonic, wall
 
@@ -61,16 +62,21 @@ class CacheLock:
         self.local.token = token
         return True
 
+    def _write(self, work: Coroutine[Any, Any, bool]) -> bool:
+        """In a full store, a view needs its lock as it needs its session. So both have one part of the reserve."""
+        with Reserved("sessions"):
+            return bool(self.run(work))
+
     def _take(self, token: bytes) -> bool:
         """A transaction reads first, so a try at a held lock writes nothing."""
         ttl = _ttl_until(wall() + (self.timeout or math.inf))
-        return bool(self.run(self._keys.run(lambda tr: tr.set_if_absent(self.name, token, ttl=ttl))))
+        return self._write(self._keys.run(lambda tr: tr.set_if_absent(self.name, token, ttl=ttl)))
 
     def _replace(self, ttl: float | None) -> bool:
         """Give the lock another TTL, or with None release it."""
         token = getattr(self.local, "token", None)
         value, ttl = (None, None) if ttl is None else (token, _ttl_until(wall() + ttl))
-        if token is None or not self.run(self._keys.compare_and_set(self.name, token, value, ttl=ttl)):
+        if token is None or not self._write(self._keys.compare_and_set(self.name, token, value, ttl=ttl)):
             msg = f"the lock {self.name!r} is not held here: it was not acquired, or has timed out"
             raise LockError(msg)
         return True
