@@ -21,6 +21,7 @@ from kvorum_client.errors import HistoryGoneError
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
     from kvorum_client._calls.cache import CacheCalls
+    from kvorum_client.database._aio.changes import AsyncChanges
 
 __all__ = [
     "PAUSE_S",
@@ -37,10 +38,12 @@ __all__ = [
     "keep_former_paths",
     "log_thread",
     "new_after",
+    "note_history",
     "note_served",
     "outlasted",
     "parse_again",
     "pass_on",
+    "position_of",
     "requests_of",
     "transaction_beside",
     "usage",
@@ -59,6 +62,16 @@ def cache_calls(client: KvorumClient) -> CacheCalls:
 def new_after(problem: Exception) -> int | None:
     """After a watch's error: a version after which all changes are new to that watch, if the node has named one."""
     return problem._new_after if isinstance(problem, HistoryGoneError) else None  # noqa: SLF001 - of this package
+
+
+def position_of(changes: AsyncChanges) -> tuple[int | None, int, str]:
+    """A watch's ``version`` and ``beyond``, and a point of their history. The point is empty if no node named one."""
+    return changes._backlog.position[0], changes.beyond, changes._source._history  # noqa: SLF001 - of this package
+
+
+def note_history(client: KvorumClient, version: int, point: str) -> None:
+    """Say to which history a stored version belongs, for the watch that resumes there."""
+    client._caller.points.remember(version, point)  # noqa: SLF001 - of this package
 
 
 def note_served(client: KvorumClient) -> None:

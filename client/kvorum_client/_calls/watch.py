@@ -151,7 +151,14 @@ class Watch:
 
         Without ``from_version``, it is None until the iteration has started.
         """
-        return self._backlog.position[0]
+        version = self._backlog.position[0]
+        self._remember(version)
+        return version
+
+    def _remember(self, version: int | None) -> None:
+        """The program is told a version, at which another watch may resume."""
+        if version is not None and self._history:
+            self._caller.points.remember(version, self._history)
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
@@ -179,6 +186,7 @@ class Watch:
                 raise StopAsyncIteration
             self._backlog.add(*await self._read())
         _, _, event = self._backlog.entries.pop()
+        self._caller.points.remember(event.version, self._history)
         is_clear = event.type == "clear"
         return WatchEvent(
             event.version,
@@ -228,6 +236,7 @@ class Watch:
                 self._history = ""
                 raise
             if events or wait_s <= WAIT_S or self._closed:
+                self._caller.points.remember(self._position, self._history)
                 return events, self._position
             wait_s = max(end - self._loop.time(), 0)
 
@@ -254,7 +263,6 @@ class Watch:
         self._is_checked = reply.history is not None
         if self._is_checked:
             self._history = reply.history
-            self._caller.points.remember(self._position, reply.history)  # another watch may resume there
         self._caller.news += bool(events)
         if events:
             self._note_change()

@@ -14,7 +14,7 @@ import logging
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S
-from kvorum_client._toolkit import Outage
+from kvorum_client._toolkit import Outage, note_history, position_of
 from kvorum_client.database import (
     AsyncLock,
     Change,
@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from kvorum_client.toolkit import Key, Seconds
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
-    _Position = tuple[int | None, int]
-    """A version, and a number of changes after it; with None, the subscription has to begin again."""
+    _Position = tuple[int | None, int, str]
+    """A version, a number of changes after it, and a point of its history. None: the subscription begins again."""
 
 FAMILY: Final = "kvorum.subscriptions"
 """Column family of the positions, so that no subscription hears of them."""
@@ -98,6 +98,8 @@ class AsyncSubscription:
         self._db = must_be_async(db)
         self._name = name
         self._key = (db.space / name).pack("position")
+        self._history_key = (db.space / name).pack("history")
+        """A commit under way can carry a position past a revert. Earlier releases allow no more fields in `_key`."""
         self._start, self._prefix = start, prefix
         self._range = db.space.range(start, prefix=prefix)
         self._batch = batch
@@ -137,17 +139,22 @@ class AsyncSubscription:
         """Make `run` return after its current transaction; later runs return at once. Any thread may call this."""
         self._stop.set()
 
-    async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
-        stored = await self._db.client.run(lambda tr: tr.get(self._key, family=FAMILY))
+    async def _stored_position(self) -> _Position:
+        keys = [self._key, self._history_key]
+        stored, history = await self._db.client.run(lambda tr: tr.get_many(keys, family=FAMILY))
         position: Any = (None, None, None, 0) if stored is None else unpack(stored)
         version, handled = position[2:] if position[:2] == self._range else (None, 0)
+        return version, handled, (history or b"").decode()
+
+    async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
+        version, handled, history = await self._stored_position()
         while not self._stop.is_set:
-            changes = await on_loop(self._watch(version))
+            changes = await on_loop(self._watch(version, history))
             try:
                 if version is None:
                     # Also the first time: what the handler keeps may have come by an import, without the position.
                     await on_loop(changes.__aenter__())
-                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], (changes.version, 0))
+                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], position_of(changes))
                 for _ in range(handled):
                     await on_loop(self._stop.wait(None, changes.__anext__))
                 await self._hand_out(lock, handler, changes)
@@ -157,7 +164,9 @@ class AsyncSubscription:
                 await on_loop(_close(changes))
             version, handled = None, 0
 
-    async def _watch(self, version: int | None) -> AsyncChanges:
+    async def _watch(self, version: int | None, history: str) -> AsyncChanges:
+        if version is not None:
+            note_history(self._db.client, version, history)
         return self._db.watch(self._start, prefix=self._prefix, initial=version is None, from_version=version)
 
     async def _hand_out(self, lock: AsyncLock, handler: _Handler, changes: AsyncChanges) -> None:
@@ -169,7 +178,7 @@ class AsyncSubscription:
             cleared = bool(batch) and batch[-1].cleared
             if cleared:
                 batch.pop()
-            last = (None, 0) if cleared else (changes.version, changes.beyond)
+            last = (None, 0, "") if cleared else position_of(changes)
             while (count := await self._handle_some(lock, handler, batch, positions, last)) < len(batch):
                 batch, positions = batch[count:], positions[count:]
             if cleared:
@@ -182,7 +191,7 @@ class AsyncSubscription:
 
         async def add() -> None:
             batch.append(await anext(changes))
-            positions.append((changes.version, changes.beyond))
+            positions.append(position_of(changes))
 
         async def fill() -> None:
             await add()
@@ -211,6 +220,7 @@ class AsyncSubscription:
 
     async def _handle(self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: _Position) -> None:
         """Commit the handler's writes together with the position after them."""
+        version, beyond, history = position
 
         async def handled(tr: AsyncTransaction) -> None:
             try:
@@ -221,7 +231,8 @@ class AsyncSubscription:
             for change in batch:
                 await _call(handler, tr, change)
             self._handled_s = monotonic() - began
-            tr.client.set(self._key, pack((*self._range, *position)), family=FAMILY)
+            tr.client.set(self._key, pack((*self._range, version, beyond)), family=FAMILY)
+            tr.client.set(self._history_key, history.encode(), family=FAMILY)
 
         await self._db.run(handled)
         self._handled_s = 0

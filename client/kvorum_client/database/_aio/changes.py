@@ -49,7 +49,7 @@ class _Present:
         self._pairs: list[KeyValue] = []
 
     @property
-    def history(self) -> str:
+    def _history(self) -> str:
         """A point of the history in which the first page was read; empty if the node has named none."""
         return self._transaction._history or ""  # noqa: SLF001 - of this package
 
@@ -118,7 +118,10 @@ class AsyncChanges:
 
         None until the watch has started. With ``initial``, None until the last existing key was yielded.
         """
-        return self._backlog.position[0]
+        version = self._backlog.position[0]
+        if not isinstance(self._source, _Present):
+            self._source._remember(version)  # noqa: SLF001 - of this package
+        return version
 
     @property
     def beyond(self) -> int:
@@ -127,7 +130,7 @@ class AsyncChanges:
         return 0 if version is None else count
 
     async def __aenter__(self) -> Self:
-        if self.version is None and not self._backlog.entries and not self._closed:
+        if self._backlog.version is None and not self._backlog.entries and not self._closed:
             await self._receive(None)
         if not isinstance(self._source, _Present):
             await self._source.__aenter__()
@@ -146,7 +149,7 @@ class AsyncChanges:
             self._reading = None
         if not isinstance(self._source, _Present):
             self._source.close()
-        if self.version is None:  # the rest of the present values is not handed out
+        if self._backlog.position[0] is None:  # the rest of the present values is not handed out
             self._backlog.version = None
             self._backlog.entries.clear()
 
@@ -195,7 +198,7 @@ class AsyncChanges:
             self._backlog.add(*reading.result())
             if isinstance(self._source, _Present) and self._backlog.version is not None:
                 watch = self._client.watch(ranges=[self._range], from_version=self._backlog.version)
-                watch._history = self._source.history  # noqa: SLF001 - of this package
+                watch._history = self._source._history  # noqa: SLF001 - of this package
                 self._source = await watch.__aenter__()
 
     async def _read_here(self) -> asyncio.Future[Any]:

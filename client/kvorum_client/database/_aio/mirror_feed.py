@@ -277,6 +277,7 @@ class Feed:
                     if not await self._is_same_history(point):
                         break
                     self._advance(events, newest)
+                    watch._remember(newest)  # noqa: SLF001 - as above
                     if asyncio.get_running_loop().time() - self._refreshed_at >= REFRESH_S:
                         self._due.set()
         except KvorumError as problem:
@@ -321,7 +322,7 @@ class Feed:
             while version is None:
                 events, version = await present._read()  # noqa: SLF001 - of this package
                 snapshot = self._after(snapshot, events, version)
-            history.point = present.history
+            history.point = present._history  # noqa: SLF001 - of this package
             with contextlib.suppress(TransactionTooOldError):
                 point = history.point and (await self._changes_after(version, history.point, limit=1)).history
                 if await history.goes_on(self.caller, began, point):
