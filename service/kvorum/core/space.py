@@ -25,8 +25,8 @@ _FLOORS: Final = {_WORK: 1 / 8, _ACKS: 1 / 8, _SESSIONS: 0.0}
 _KEPT_FROM: Final = {_WORK: 3 / 8, _ACKS: 1 / 4, _SESSIONS: 0.0}
 """The share that a part above its floor must leave, beside the other floors. So workers stop no login."""
 
-_REFILLED_IN_TURN: Final = (_ACKS, _SESSIONS, _WORK)
-"""Acks leave nothing that lasts. Results last, so they must not get the space that sessions give back."""
+_CROWDING_SHARE: Final = 1 - sum(_FLOORS.values()) - _KEPT_FROM[_WORK]
+"""Sessions that use more of the reserve leave results only their floor."""
 
 
 class Fullness(IntEnum):
@@ -80,7 +80,9 @@ class Reserve:
             self._refill(max(0, used_bytes - grown_bytes))
 
     def _refill(self, freed_bytes: int) -> None:
-        for part in _REFILLED_IN_TURN:
+        """Acks come first, as they leave nothing that lasts. Results come last, unless sessions crowd them out."""
+        is_crowded = self._used_bytes[_SESSIONS] > _CROWDING_SHARE * self.size_bytes
+        for part in (_ACKS, _WORK, _SESSIONS) if is_crowded else (_ACKS, _SESSIONS, _WORK):
             returned_bytes = min(freed_bytes, self._used_bytes[part])
             self._used_bytes[part] -= returned_bytes
             freed_bytes -= returned_bytes

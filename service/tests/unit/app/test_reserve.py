@@ -66,11 +66,11 @@ def test_reclaimed_space_refills_the_reserve(reserve):
     assert left_after(reserve, 7000) == 80
 
 
-def test_sessions_do_not_get_the_space_that_acks_give_back(reserve):
+def test_sessions_do_not_get_the_space_that_workers_give_back(reserve):
     """Else a flood of visitors would stop the workers after one round."""
     stored = FULL + use_up(reserve, SESSIONS)
     for _ in range(3):
-        assert (use_up(reserve, SESSIONS), use_up(reserve, ACKS)) == (0, 10)
+        assert (use_up(reserve, SESSIONS), use_up(reserve, ACKS), use_up(reserve, WORK)) == (0, 10, 10)
         left_after(reserve, stored)
 
 
