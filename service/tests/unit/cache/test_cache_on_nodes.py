@@ -109,6 +109,24 @@ def test_leader_of_an_earlier_release_gives_an_error_that_names_the_upgrade():
     on_nodes(story)
 
 
+def test_cache_without_a_place_is_named_in_the_log_now_and_then(monkeypatch):
+    """Each warning counts the writes since the one before."""
+    monkeypatch.setattr("kvorum.cache.caches.CACHES_MAX", 0)
+    monkeypatch.setattr("kvorum.cache.service.LOG_INTERVAL_S", 2)
+
+    async def story(world, _follower, cache):
+        said = []
+        world.leader().logger.warning = lambda _, **fields: said.append((fields["cache"], fields["refused_writes"]))
+        for _ in range(3):
+            assert not await cache.add(("k",), b"v", FOREVER)
+            await asyncio.sleep(0.4)
+        await asyncio.sleep(4)
+
+        assert said == [("shop", 1), ("shop", 2)]
+
+    on_nodes(story)
+
+
 def test_limit_of_zero_refuses_the_calls():
     """The error names the setting."""
 
