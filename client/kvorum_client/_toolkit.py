@@ -17,6 +17,7 @@ from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio import isolation
 from kvorum_client.database._aio.url import Address, Resolved, parse_again
 from kvorum_client.errors import HistoryGoneError
+from kvorum_idl import load as load_idl
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
@@ -36,6 +37,7 @@ __all__ = [
     "hide_secrets",
     "isolation",
     "keep_former_paths",
+    "load_idl",
     "log_thread",
     "new_after",
     "note_history",

@@ -12,8 +12,8 @@ from celery import signals
 from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.transport import virtual
 
-import kvorum_idl
 from kvorum_client import KvorumError, QuotaExceededError
+from kvorum_client._toolkit import load_idl
 from kvorum_client.celery import _backend, _insides, _urls
 from kvorum_client.celery._channel import Channel
 from kvorum_client.celery._inbox import Inbox
@@ -171,7 +171,7 @@ def preload() -> None:
 
     thriftpy2's codecs are left to each child: they import `ssl.SSLContext` by name, which gevent could no longer patch.
     """
-    kvorum_idl.load()
+    load_idl()
 
 
 async def _mark_format(link: Link) -> None:
