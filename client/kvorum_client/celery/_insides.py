@@ -9,6 +9,7 @@ of `kvorum_kombu`, which must be in place before kombu knows of kvorum.
 from __future__ import annotations
 
 import functools
+import inspect
 import logging
 import os
 import traceback
@@ -231,20 +232,31 @@ def _words_of(found: Any) -> set[object]:
     """Tracers and kvorum wrap functions, so the wrapped ones count too."""
     if isinstance(found, set | frozenset):
         return {*found}
-    if not hasattr(found, "__code__"):
-        return {*dir(found)}
+    own = _words_in(found.__code__) if hasattr(found, "__code__") else dir(found)
     wrapped = _words_of(found.__wrapped__) if hasattr(found, "__wrapped__") else ()
-    return {*_words_in(found.__code__), *wrapped}
+    return {*own, *wrapped}
+
+
+def _is_readable(found: Any, package: str) -> bool:
+    """Whether the package's own object can be seen. A tracer's wrapper may hide it, as Sentry's does."""
+    if isinstance(found, type | set | frozenset):
+        return True
+    module: str = getattr(inspect.unwrap(found), "__globals__", {}).get("__name__", "")
+    return module.partition(".")[0] == package
 
 
 def lacks(hook: Hook) -> list[str]:
-    """The parts of a hook that are not there."""
+    """The parts of a hook that are known to be missing."""
     if hook.since > celery.VERSION[:2]:
         return []
     try:
-        words = _words_of(resolve_name(hook.place))
+        found = resolve_name(hook.place)
     except (ImportError, AttributeError):
         return [hook.place]
+    module = hook.place.partition(":")[0]
+    if not _is_readable(found, package=module.partition(".")[0]):
+        return []
+    words = _words_of(found)
     return [f"{word} in {hook.place}" for word in hook.words if word not in words]
 
 

@@ -1,10 +1,12 @@
 """What kvorum uses of Celery's and kombu's insides. The other files test what each hook is for."""
 
 import ast
+import functools
 from pathlib import Path
 
 import celery
 import pytest
+from celery.app import trace
 
 from kvorum_client.celery import _insides
 
@@ -17,6 +19,24 @@ def test_a_hook_is_there_and_its_loss_would_be_noticed(hook):
     assert _insides.lacks(hook) == []
     assert _insides.lacks(hook._replace(words=("renamed",))) == [f"renamed in {hook.place}"]
     assert _insides.lacks(hook._replace(place=f"{hook.place}_moved")) == [f"{hook.place}_moved"]
+
+
+def closure(function):
+    return lambda *arguments: function(*arguments)  # noqa: PLW0108 - as Sentry wraps
+
+
+@pytest.mark.parametrize("wrap", [closure, functools.partial])
+@pytest.mark.parametrize("shows_original", [False, True])
+def test_a_tracers_wrapper_is_no_loss(monkeypatch, wrap, shows_original):
+    """A real loss is named only if the wrapper leads to Celery's function."""
+    hook = next(hook for hook in HOOKS if hook.place.endswith(":build_tracer"))
+    wrapper = functools.update_wrapper(wrap(trace.build_tracer), trace.build_tracer)
+    if not shows_original:
+        del wrapper.__wrapped__
+    monkeypatch.setattr(trace, "build_tracer", wrapper)
+
+    assert _insides.lacks(hook) == []
+    assert bool(_insides.lacks(hook._replace(words=("renamed",)))) == shows_original
 
 
 def test_no_other_file_uses_a_private_name_of_celery():
@@ -38,13 +58,15 @@ def test_a_worker_names_a_missing_hook_and_goes_on(url, make_site):
 
 @pytest.mark.parametrize(("broker", "is_loaded"), [("kvorum://localhost/app", "True"), ("memory://", "False")])
 def test_a_parent_of_senders_loads_the_broker_for_them(make_site, broker, is_loaded):
-    """It starts no thread for that, and a program with another broker loads nothing."""
+    """It starts no thread for that, and gevent can still patch a child. Another broker loads nothing."""
     program = """if True:
         import os, sys, threading, jobs
         jobs.app.finalize()
         for batch in range(2):
             if not os.fork():
                 print({"kvorum_client.celery._transport", "thriftpy2"} <= {*sys.modules}, flush=True)
+                import gevent.monkey
+                gevent.monkey.patch_all()  # as gunicorn's worker does; a warning would be in the output
                 os._exit(0)
             os.wait()
         print(threading.active_count())
