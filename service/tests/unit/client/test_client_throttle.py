@@ -200,6 +200,20 @@ def test_pool_with_a_task_for_each_write_only_slows_down(shape, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("rows_per_s", "timeout_s"), [(25, 24), (40, 24), (200, 15)])
+def test_batch_behind_a_semaphore_only_slows_down(rows_per_s, timeout_s):
+    """A round takes 8 s. The timeout allows three rounds, or the open writes stop growing before one is late."""
+    throttle, places = Throttle(Random(1)), asyncio.Semaphore(160)
+
+    async def store(cluster, row):
+        await asyncio.sleep(row / rows_per_s)
+        async with places:
+            await cluster.write(throttle, timeout_s)
+
+    assert not play(lambda cluster: [store(cluster, row) for row in range(1200)], capacity=20).failed
+
+
+@pytest.mark.slow
 def test_batch_that_joins_a_late_one_is_not_shed():
     """The open writes grow, but in one step."""
     throttle = Throttle(Random(1))
