@@ -75,7 +75,7 @@ def _enter(former: str, module: ModuleType) -> None:
             line = vars(kind).get("__firstlineno__")
             kind.__module__ = former
             if line:  # Python 3.13 forgets the line with the module, and `inspect.getsource` needs it
-                kind.__firstlineno__ = line  # type: ignore[attr-defined]
+                kind.__firstlineno__ = line
     package, _, name = former.rpartition(".")
     if package in sys.modules:
         setattr(sys.modules[package], name, module)
