@@ -29,7 +29,6 @@ _NUMBERS: Final = [rb"[\x%02x\x%02x].{%d}" % (ZERO - size, ZERO + size, size) fo
 _ELEMENT: Final = re.compile(b"|".join([_TEXT_OR_BYTES, _UUID, *_NUMBERS]), re.DOTALL)
 
 _BYTES: Final = attrgetter("table.bytes")
-_USED_AT: Final = attrgetter("used_at")
 
 
 def path_of(name: bytes) -> list[bytes]:
@@ -71,29 +70,30 @@ class Subspace:
 
     def largest(self) -> Cache:
         """The largest cache of the largest subspace."""
-        return self.caches[self._heaviest(Subspace._bytes)]
+        return max(self._heaviest(Subspace._bytes).values(), key=_BYTES)
 
     def displaced_by(self, name: bytes) -> bytes | None:
         """The cache that must give its place to this new one; None if the new one's subspaces have their shares."""
         parent = self
         for element in path_of(name):
             own = parent._children.get(element, Subspace())
-            fullest = max(parent._children.values(), key=lambda child: len(child.caches), default=own)
+            fullest = max(parent._children.values(), key=Subspace._places, default=own)
             if len(fullest.caches) > len(own.caches) + 1:  # else the two would take one place from each other in turn
-                return Subspace._heaviest(fullest, Subspace._places_and_disuse)
+                candidates = Subspace._heaviest(fullest, Subspace._places)
+                return min(candidates, key=lambda other: self.caches[other].used_at)
             parent = own
         return None
 
-    def _heaviest(self, weight: Callable[[Subspace], int | tuple[int, float]]) -> bytes:
-        """The name to which the heaviest child of each level leads."""
+    def _heaviest(self, weight: Callable[[Subspace], int]) -> dict[bytes, Cache]:
+        """Follow the heaviest child down to a level on which each child has one cache; returns those caches."""
         subspace = self
-        while len(subspace.caches) > 1:
-            subspace = max(subspace._children.values(), key=weight)
-        (name,) = subspace.caches
-        return name
+        while len(subspace.caches) > len(subspace._children):
+            children = [*subspace._children.values()]
+            subspace = max(children, key=weight) if len(children) > 1 else children[0]
+        return subspace.caches
 
     def _bytes(self) -> int:
         return sum(map(_BYTES, self.caches.values()))
 
-    def _places_and_disuse(self) -> tuple[int, float]:
-        return len(self.caches), -max(map(_USED_AT, self.caches.values()))
+    def _places(self) -> int:
+        return len(self.caches)
