@@ -1,5 +1,5 @@
 """
-A user's application of Celery, for releases from 0.7.0 on: python celery_shop.py. KVORUM_URL names its database.
+A user's application of Celery, for releases from 0.8.0 on: python celery_shop.py. KVORUM_URL names its database.
 
 It dies with its worker, and leaves results, half a chord, and messages that wait, are held, or were set aside.
 """
@@ -15,6 +15,7 @@ import time
 from datetime import UTC, datetime
 
 from celery import Celery, chord, group
+from kombu import Exchange, Queue
 
 import kvorum
 
@@ -22,6 +23,10 @@ FAR = datetime(2100, 1, 1, tzinfo=UTC)
 DEATHS_MAX = 5
 """After so many, a message is set aside."""
 URL = f"kvorum+{os.environ['KVORUM_URL']}"
+LARGE_REPLY = "tea " * 2**20
+"""With its envelope, it needs a second part."""
+REPLIES = Queue("replies", Exchange("replies"), "replies", auto_delete=True)
+GIVEN_UP = Queue("given up", Exchange("given up"), "given up")
 
 app = Celery("celery_shop", broker=URL, backend=URL)
 app.conf.update(broker_transport_options={"lease": 2}, task_acks_late=True, broker_connection_retry_on_startup=True)
@@ -77,6 +82,13 @@ def send():
     }
 
 
+def use_kombu():
+    """The keys that came with 0.8.0: a body in parts, and the note of a binding that was deleted."""
+    with app.connection_for_write() as connection:
+        connection.Producer().publish(LARGE_REPLY, "replies", exchange="replies", declare=[REPLIES, GIVEN_UP])
+        GIVEN_UP(connection.default_channel).delete()
+
+
 def has_settled(results):
     """Whether the worker has done all that it can, and holds only `far` and `running`."""
     with kvorum.connect(os.environ["KVORUM_URL"]) as db:
@@ -98,6 +110,7 @@ def main():
         assert app.control.ping(timeout=60, limit=1)
     finally:
         os.killpg(worker.pid, signal.SIGKILL)
+    use_kombu()
     print(json.dumps({name: result.id for name, result in results.items()}), flush=True)
     os._exit(0)
 

@@ -138,7 +138,7 @@ def write_backends(release: Release, folder: Path) -> dict:
 def write_celery(release: Release, folder: Path) -> dict:
     folder.mkdir()
     script = Path(shutil.copy(HERE / "celery_shop.py", folder))  # its path is stored with each error
-    return with_frameworks(release, "celery", script, KVORUM_URL=f"file://{folder}/data", C_FORCE_ROOT="1")
+    return with_frameworks(release, "celery", script, KVORUM_URL=f"file://{folder}/data?timeout=60", C_FORCE_ROOT="1")
 
 
 def write_tasks(release: Release, folder: Path, program: str, slots: int) -> dict:

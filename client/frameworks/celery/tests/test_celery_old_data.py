@@ -3,12 +3,13 @@
 import json
 
 import pytest
+from kombu import Connection, Exchange, Queue
 
 import kvorum
 from kvorum.testing import wait_for
 from kvorum_client.backends.connection import _databases
 from tests.releases.old_data import keeping_ttls
-from tests.releases.released import EARLIER
+from tests.releases.released import EARLIER, EIGHTH
 
 TASKS = """
 @app.task(name="add")
@@ -66,3 +67,18 @@ def test_results_are_read_and_unfinished_work_is_finished(ids, url, make_site):
     retry = ["queue", "retry", "poison", "--all", "--celery", "--url", url.removeprefix("kvorum+")]
     assert site.run("-m", "kvorum", *retry).stdout == "1 put back\n"
     assert results["dead letter"].get(60) == 18
+
+
+@pytest.mark.parametrize("ids", EARLIER[EARLIER.index(EIGHTH) :], ids=str, indirect=True)
+def test_reply_in_parts_is_whole_and_a_deleted_binding_is_not_restored(url):
+    """As during a rollout, a sender still knows the binding that the release has deleted."""
+    with Connection(url) as connection:
+        channel = connection.default_channel
+        replies = Queue("replies", Exchange("replies"), "replies", auto_delete=True, channel=channel)
+        replies.declare()
+        assert replies.get(no_ack=True).payload == "tea " * 2**20
+
+        channel.exchange_declare("given up")
+        channel.state.binding_declare("given up", "given up", "given up", None)
+        connection.Producer().publish("late", "given up", exchange="given up")
+        assert channel.basic_get("given up") is None
