@@ -639,7 +639,7 @@ struct CacheWriteRequest {
 /**
  * `changed`: how many keys were written or deleted. `dropped`: the positions of the values that were not stored; their
  * keys are missing now. `number`: the sum of an increment. `evicted`: how many entries the cache has lost for this write.
- * With `new_epoch` nothing was done: send the same request again with that epoch.
+ * With `new_epoch` this attempt did nothing. Contract section 3.10 says when to send the request with that epoch.
  */
 struct CacheWriteResponse {
   1: required bool success,

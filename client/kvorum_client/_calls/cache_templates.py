@@ -83,6 +83,8 @@ _MISSING: Final = _RESULT + b"\0" + _GOT_END
 _FOUND: Final = _RESULT + b"\1" + _field(_STRING, 2)
 _WRITTEN: Final = _message(_REPLY, b"cacheWrite")
 _ONE_CHANGED: Final = _field(_STRUCT, 0) + _field(_BOOL, 1) + b"\1" + _field(_I32, 4) + _u32(1) + _field(_I32, 7)
+_EVICTED_START: Final = len(_WRITTEN + _u32(0) + _ONE_CHANGED)
+_EVICTED_END: Final = _EVICTED_START + 4
 
 
 class Template:
@@ -130,6 +132,6 @@ class Set(Template):
     def take(data: bytes, sequence: int) -> tuple[int, int] | None:
         """See `Template.take`."""
         head = _WRITTEN + _u32(sequence) + _ONE_CHANGED
-        if data.startswith(head) and data[len(head) + 4 :] == _END:
-            return int.from_bytes(data[len(head) : len(head) + 4]), 0
+        if data.startswith(head) and data[_EVICTED_END:] == _END:
+            return int.from_bytes(data[_EVICTED_START:_EVICTED_END]), 0
         return None

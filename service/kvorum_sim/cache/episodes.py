@@ -150,8 +150,10 @@ class Episodes:
         second_set = asyncio.ensure_future(self._set_soon(program, key))
         await program.call("SET", key, patience_s=2 * READS_APART_S)
         await program.call("DELETE", key)
-        if chance.random() < 0.3:
+        if chance.random() < 0.5:
             self._hand_over(leader, self._follower(leader))
+            await self._waited_for(lambda: self._leader() not in (leader, None))
+            await program.call("SET", key)  # a late copy of the delete would hide the late sets
         before = sum(probes[probe] for probe in refusals)
         await asyncio.gather(arrival, second_set)
         await asyncio.sleep(READS_APART_S)

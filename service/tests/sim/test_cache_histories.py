@@ -11,12 +11,12 @@ from kvorum_sim.scenario import CACHE_EVERY, Scenario, Verdict, examine, totals
 from kvorum_sim.seeded_bugs.cache import BUGS
 
 HISTORIES = (
-    ("raft", 3, ("deposed leader", "late write", "pause")),
+    ("raft", 2, ("deposed leader", "late write", "pause")),
     ("raft", 2, ("returning leader", "lost reply", "crash")),
     ("paxos", 3, ("deposed leader", "lost reply", "partition")),
     ("paxos", 2, ("returning leader", "late write", "torn reply")),
     ("raft", 1, ("lost reply",)),  # the outcome of an increment is forgotten before its client repeats it
-    ("raft", 3, ("late write",)),  # a delete follows the cancel of a set in the same turn of the loop
+    ("raft", 4, ("late write",)),  # a delete follows the cancel of a set in the same turn of the loop
     ("paxos", 2, ("reply lost with its leader", "late reply")),
 )
 FINDINGS = {
@@ -25,10 +25,10 @@ FINDINGS = {
     "client goes back to an earlier leader": (2, "its program knew of that"),
     "entries survive into a later leadership": (0, "the read is strict"),
     "increment repeated after its outcome is forgotten": (1, "counts 2 times"),
-    "cancelled set is noted too late": (3, "was given up), although"),
-    "set with a late reply is begun anew": (2, "has the older value"),
-    "set is done again by the next leader": (2, "has the older value"),
-    "increment is done again by the next leader": (1, "counts under two leaders"),
+    "cancelled set is noted too late": (4, "was given up), although"),
+    "set with a late reply is begun anew": (0, "has the older value"),
+    "set is done again by the next leader": (0, "has the older value"),
+    "increment is done again by the next leader": (0, "counts under two leaders"),
     "every add wins": (0, "have both won"),
     "entries lost within a leadership": (0, "within one leadership"),
 }
