@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart guards sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart guards sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -17,6 +17,8 @@ READY := $(VENV)/.ready
 LOCK := .ci/requirements-dev.lock
 # The Python that builds .venv: `make demo PYTHON=/path/to/python` uses this one.
 PYTHON ?= $(shell command -v python3.11 || command -v python3)
+# What installs the locked libraries. CI sets USE_UV, because uv is much quicker than pip.
+PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet
 
 NEED_C = command -v cc >/dev/null || { echo "this compiles its load generator: install a C compiler (Debian: apt install gcc libc6-dev)" >&2; exit 1; }
 
@@ -67,8 +69,11 @@ clean: ## delete .venv and all caches
 
 ##@ More tests
 
-test-rest: $(READY) ## run the tests that make test leaves out
+test-rest: $(READY) ## run the long tests, which CI adds to make test
 	@$(PYTEST) --suite=long $(TESTS)
+
+test-extended: $(READY) ## run the tests that CI leaves to the release check
+	@$(PYTEST) --suite=extended $(TESTS)
 
 test-all: $(READY) ## run all tests
 	@$(PYTEST) $(TESTS)
@@ -169,7 +174,7 @@ OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surfa
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
 # The third collects the browser's tests, and this environment has no Playwright.
-OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or two_suites_are_the_whole)'
+OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or suites_are_the_whole)'
 
 install-oldest:
 	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(OLDEST) LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
@@ -177,10 +182,13 @@ install-oldest:
 oldest: install-oldest ## run the tests of make test with each library at its lower bound
 	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
 
-oldest-rest: ## the same for the back ends, Celery, real clusters and all quick tests
+oldest-celery: ## the same for the tests of make celery
+	@$(MAKE) --no-print-directory celery CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
+
+oldest-rest: ## the same for the back ends, Celery's own tests, real clusters and the other quick tests
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
-	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
-	@$(MAKE) --no-print-directory celery celery-suite CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
+	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=long $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
+	@$(MAKE) --no-print-directory celery-suite CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
@@ -365,6 +373,6 @@ $(READY): pyproject.toml $(LOCK)
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
 	@test -x $(BIN)/python || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --requirement $(LOCK)
-	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --editable .
+	@$(PIP_INSTALL) --requirement $(LOCK)
+	@$(PIP_INSTALL) --no-deps --editable .
 	@touch $@

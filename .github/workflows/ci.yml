@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [check, frameworks, django, celery, languages, test, rest, newest, oldest]
+        part: [frameworks, django, celery, check, languages, test, rest, newest, oldest, extended]
     steps:
       - uses: actions/checkout@v7
         with:

@@ -27,6 +27,7 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     ports.PORTS = [port for port in ports.PORTS if port % 1000 % workers == worker % workers]
 
 from tests.support import fork_server
+from tests.support.forked_nodes import spawn
 
 # Examples are seeded, and a busy machine is no defect of a test; also for other folders in the same run.
 settings.register_profile("busy machine", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -46,9 +47,6 @@ def _log_as_at_start() -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _nodes_are_forked() -> Iterator[None]:
-    def spawn(process, command, environment, output):
-        return fork_server.spawn(command, env=environment, stdout=output, stderr=output, cwd=process.cwd)
-
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Process, "_spawn", spawn)
         yield

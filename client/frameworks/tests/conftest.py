@@ -8,6 +8,9 @@ from django.conf import settings
 
 from kvorum.testing import LocalCluster
 from kvorum_client.backends.connection import _databases
+from tests.support.forked_nodes import forked_nodes
+
+__all__ = ["forked_nodes"]
 
 settings.configure(
     SECRET_KEY="of the tests",

@@ -18,8 +18,11 @@ import pytest
 
 import kvorum
 from kvorum.testing import Certificates, LocalCluster, Process
+from tests.support.forked_nodes import forked_nodes
 from tests.support.tools import require
 from tests.support.waiting import PATIENCE_S
+
+__all__ = ["forked_nodes"]
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]

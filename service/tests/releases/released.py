@@ -11,6 +11,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 import kvorum
 from tests.support import fork_server
 from tests.support.harness import KVORUM
@@ -144,6 +146,12 @@ SEVENTH = Release("0.7.0", "a1b5df21febd3efd171edd9a0421261765f2f736", 9)
 EIGHTH = Release("0.8.0", "4256482a5a147be3cf24c780c67390a25ab9852c", 9)
 EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH)
 TODAY = Release(kvorum.__version__, None, None)
+
+
+def as_programs(releases):
+    """Parameters of a test that runs these releases. CI runs the last release and today's code, and no older one."""
+    recent = (EARLIER[-1], TODAY)
+    return [pytest.param(each, id=each.name, marks=() if each in recent else pytest.mark.extended) for each in releases]
 
 
 def alone(cluster, release):

@@ -10,6 +10,7 @@ import kvorum
 from tests.releases.released import SECOND, alone
 
 
+@pytest.mark.extended
 def test_calls_made_of_old_requests_need_no_upgrade(make_cluster) -> None:
     """The others say that they do."""
     with kvorum.connect(alone(make_cluster(1), SECOND), codec="cbor") as db:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.process.console_page import Page
 from tests.releases.released import SECOND
 from tests.unit.console.conftest import console
 
 
+@pytest.mark.extended
 async def test_old_nodes_show_their_members_and_no_keys(make_cluster) -> None:
     """During the upgrade, a new node shows the old ones too."""
     cluster = make_cluster(2)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from tests.releases.released import EARLIER, TODAY, alone, output
+import pytest
+
+from tests.releases.released import EARLIER, TODAY, alone, as_programs, output
 
 PROGRAM = """
 import asyncio, secrets, sys
@@ -25,8 +27,8 @@ asyncio.run(main())
 """
 
 
-def test_every_client_takes_a_forgotten_outcome_for_unknown(make_cluster):
+@pytest.mark.parametrize("release", as_programs([*EARLIER, TODAY]))
+def test_every_client_takes_a_forgotten_outcome_for_unknown(release, make_cluster):
     """The write is not applied again, and the client goes on."""
     endpoint = alone(make_cluster(1), TODAY).removeprefix("kvorum://")
-    for release in (*EARLIER, TODAY):
-        assert output(release.code(PROGRAM, endpoint)) == "unknown 129\n", release
+    assert output(release.code(PROGRAM, endpoint)) == "unknown 129\n"

@@ -13,7 +13,7 @@ import pytest
 import kvorum
 from kvorum_client._calls import watch
 from kvorum_client._former import PRESENT_PATH
-from tests.releases.released import FIFTH, FIXTURES, SEVENTH, TODAY, output
+from tests.releases.released import EARLIER, FIFTH, FIXTURES, TODAY, as_programs, output
 
 LISTED = [line.split() for file in sorted(FIXTURES.glob("*/modules.txt")) for line in file.read_text().splitlines()]
 NAMES = {path: [name for other, *names in LISTED if other == path for name in names] for path, *_ in LISTED}
@@ -69,11 +69,11 @@ def test_modules_that_need_a_framework_have_not_moved():
 
 
 @pytest.mark.fresh_interpreter
-@pytest.mark.parametrize(
-    ("writer", "reader"), [(FIFTH, TODAY), (TODAY, FIFTH), (SEVENTH, TODAY), (TODAY, SEVENTH)], ids=str
-)
-def test_pickles_pass_between_the_releases(writer, reader):
+@pytest.mark.parametrize("release", as_programs([FIFTH, EARLIER[-1]]))
+@pytest.mark.parametrize("old", ["writer", "reader"])
+def test_pickles_pass_between_the_releases(release, old):
     """As through a shared cache during a rollout. The classes have the same names in both."""
+    writer, reader = (release, TODAY) if old == "writer" else (TODAY, release)
     pickled = output([*writer.python, "-c", DUMP])
 
     read = output([*reader.python, "-c", LOAD, pickled])

@@ -24,6 +24,7 @@ def revert(cluster, copy):
     shutil.copytree(copy, cluster.data_directory(0))
 
 
+@pytest.mark.extended
 async def test_upgrade_and_rollback_are_no_other_history_but_a_copy_from_before_them_is(make_cluster, tmp_path):
     """The old release replays today's entries, and applies a term that today's row does not list."""
     cluster, copy = make_cluster(1), tmp_path / "copy"
@@ -43,6 +44,7 @@ async def test_upgrade_and_rollback_are_no_other_history_but_a_copy_from_before_
             await changes.next(timeout=60)
 
 
+@pytest.mark.extended
 async def test_mirror_notices_a_revert_on_an_old_node(make_cluster, tmp_path):
     """The new history passes the mirror's version."""
     cluster, copy = make_cluster(1), tmp_path / "copy"

@@ -10,10 +10,11 @@ import pytest
 
 import kvorum
 from tests.releases.old_data import working
-from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output
+from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_programs, output
 from tests.support.waiting import until
 
 
+@pytest.mark.extended
 def test_old_workers_run_predecessors_and_new_ones_catch_up(make_cluster, tmp_path) -> None:
     """First the old release is alone, and its commands meddle. Then both work off one queue."""
     url = alone(make_cluster(1), FOURTH) + "?timeout=120"
@@ -81,7 +82,7 @@ def enqueue_chord(app, first):
     return app.db.run(enqueue)
 
 
-@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_workflows], ids=str)
+@pytest.mark.parametrize("release", as_programs(each for each in EARLIER if each.has_workflows))
 def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_path) -> None:
     """The old worker is alone, then both work, then the new one is alone. Both releases count each job once."""
     url = alone(make_cluster(1), TODAY) + "?timeout=120"

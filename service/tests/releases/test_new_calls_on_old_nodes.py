@@ -13,6 +13,7 @@ from kvorum_client.errors import NotOfferedError
 from tests.releases.released import FIRST, SECOND, SEVENTH, alone
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", [FIRST, SECOND], ids=str)
 async def test_new_calls_say_that_the_node_is_too_old_and_do_nothing(release, make_cluster) -> None:
     """Other calls on the same connection go on."""
@@ -36,6 +37,7 @@ async def test_new_calls_say_that_the_node_is_too_old_and_do_nothing(release, ma
         assert await client.get_range() == [(b"beside", b"v"), (b"k", b"v")]
 
 
+@pytest.mark.extended
 def test_memory_cache_names_the_upgrade_and_the_durable_one_works(make_cluster) -> None:
     """Reads and writes alike."""
     with kvorum.connect(f"{alone(make_cluster(1), SEVENTH)}?timeout=30") as db:

@@ -10,9 +10,10 @@ import pytest
 import kvorum
 from tests.releases.old_archives import archiving, exported
 from tests.releases.old_data import command, standalone
-from tests.releases.released import EARLIER, TODAY, output
+from tests.releases.released import EARLIER, as_programs, output
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
+WITH_ARCHIVES = [each for each in EARLIER if each.has_tasks]
+each_release = pytest.mark.parametrize("release", WITH_ARCHIVES, ids=str)
 
 
 @pytest.fixture
@@ -32,6 +33,7 @@ def listed(prefix):
 
 
 @pytest.mark.parametrize("name", ["plain", "encrypted", "second backup", "mistake", "restored"])
+@each_release
 def test_each_moment_has_the_keys_that_were_read_then(release, prefix, name) -> None:
     """By its version, and by its time, which means the cluster that ran then."""
     then = release.expected("archive")["moments"][name]
@@ -41,6 +43,7 @@ def test_each_moment_has_the_keys_that_were_read_then(release, prefix, name) -> 
     assert shop_in(prefix, "--at", time) == then["keys"]
 
 
+@each_release
 def test_list_has_the_backups_and_spans_that_it_had(release, prefix) -> None:
     """It may say more about each."""
     found = listed(prefix)
@@ -49,6 +52,7 @@ def test_list_has_the_backups_and_spans_that_it_had(release, prefix) -> None:
         assert [{name: now[name] for name in then} for then, now in zip(before, found[part], strict=True)] == before
 
 
+@each_release
 def test_prefix_alone_restores_the_end_of_the_restored_cluster(release, prefix, make_cluster) -> None:
     """Not that of the cluster with the mistake."""
     cluster = make_cluster(1)
@@ -62,6 +66,7 @@ def test_prefix_alone_restores_the_end_of_the_restored_cluster(release, prefix, 
     assert found == release.expected("archive")["moments"]["end"]["keys"]
 
 
+@each_release
 def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_path) -> None:
     """It ran with --keep-for, so a save with --keep 1 deletes none of its moments."""
     before, then = set((tmp_path / "data/backups").rglob("*")), release.expected("archive")["moments"]["restored"]
@@ -73,6 +78,7 @@ def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_pat
 
 
 @pytest.mark.parametrize(("old", "pinned"), [("archiver", False), ("archiver", True), ("node", True)])
+@pytest.mark.parametrize("release", as_programs(WITH_ARCHIVES))
 def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, pinned, make_cluster, tmp_path) -> None:
     """The archiver is upgraded after the node, or before it and rolled back. With a pin, both releases restore."""
     cluster, prefix = make_cluster(1), f"{tmp_path}/backups/"

@@ -16,7 +16,7 @@ from kvorum_client.tasks._stored import totals
 from kvorum_client.tasks.eager import EagerWorker
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output
+from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_programs, output
 from tests.support.waiting import until
 
 each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
@@ -71,7 +71,7 @@ def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
         assert jobs["paused"].info().state == "waiting"
 
 
-@each_release
+@pytest.mark.parametrize("release", as_programs(each for each in EARLIER if each.has_tasks))
 def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, tmp_path) -> None:
     """They share one limit and one queue. Each job commits once, and the old program reads what both have done."""
     url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
@@ -114,6 +114,7 @@ def test_old_worker_holds_a_successor_back_and_then_runs_it(make_cluster, tmp_pa
         assert (states[0].result(120), states[1]) == ("second", "delayed")
 
 
+@pytest.mark.extended
 def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(make_cluster, tmp_path) -> None:
     """All three are overdue. The worker of 0.4.0 looks at "hourly" before it fires "nightly"."""
     url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"
@@ -131,6 +132,7 @@ def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(make_cluster, tmp_
             assert [app.run_schedule(name).result(120) for name in ("hourly", "stored")] == ["hourly", "stored"]
 
 
+@pytest.mark.extended
 def test_totals_leave_out_what_an_old_worker_has_ended(make_cluster, tmp_path) -> None:
     """The job of a worker of 0.4.0 has no run time, and does not lower the mean."""
     url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"

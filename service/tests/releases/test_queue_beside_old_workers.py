@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import time
 
+import pytest
+
 import kvorum
 from tests.releases.released import SECOND, THIRD, TODAY, alone, output
 
@@ -15,6 +17,7 @@ os._exit(0)
 """
 
 
+@pytest.mark.extended
 def test_workers_of_two_releases_share_a_queue(make_cluster) -> None:
     """Each goes by the other's remembered keys, and the old one by the longer lease of a job whose worker has died."""
     url = alone(make_cluster(1), TODAY) + "?timeout=60"
@@ -40,6 +43,7 @@ def test_workers_of_two_releases_share_a_queue(make_cluster) -> None:
         assert (queue.put(1, key="b"), queue.stats()[:5]) == (None, (0, 0, 0, 0, 2))
 
 
+@pytest.mark.extended
 def test_queue_works_on_a_node_that_cannot_tell_lifetimes(make_cluster) -> None:
     """Nor can it give keys without their values."""
     with kvorum.connect(alone(make_cluster(1), SECOND) + "?timeout=60") as db:

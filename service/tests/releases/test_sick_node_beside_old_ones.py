@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from tests.process.old_client import OldClient, commit
-from tests.releases.released import FIFTH, TODAY, output
+from tests.releases.released import FIFTH, TODAY, as_programs, output
 from tests.support.harness import ask
 from tests.support.waiting import eventually
 from tests.support.wire import get_status
@@ -36,7 +36,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
 """
 
 
-@pytest.mark.parametrize("release", [FIFTH, TODAY], ids=["old peers", "new peers"])
+@pytest.mark.parametrize("release", as_programs([FIFTH, TODAY]))
 async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp_path, release):
     """The program loses no write and no lock. The client that never retries is served, and the node stays ready."""
     cluster, slow, done = make_cluster(), tmp_path / "slow", tmp_path / "done"

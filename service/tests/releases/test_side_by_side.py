@@ -11,13 +11,13 @@ import pytest
 
 from kvorum.core.cluster_version import NEWEST
 from tests.releases import program, shop
-from tests.releases.released import EARLIER, FIFTH, FOURTH, SECOND, TODAY, alone, output
+from tests.releases.released import EARLIER, FIFTH, FOURTH, SECOND, TODAY, alone, as_programs, output
 from tests.support import fork_server
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
-each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
+each_release = pytest.mark.parametrize("release", as_programs(EARLIER))
 REPORTED = {SECOND: "0.1.0"}
 """A release that reports another version than its own."""
 
@@ -75,6 +75,7 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
         assert (await cluster.nodes[0].call(get(key))).value is None
 
 
+@pytest.mark.extended
 async def test_killed_leaders_of_a_mixed_cluster_are_replaced(make_cluster) -> None:
     """The node of 0.4.0 waits for its election timeout, the others do not; no acknowledged write is lost."""
     cluster = make_cluster()
@@ -108,7 +109,7 @@ async def test_client_and_node_of_different_releases_work_together(release, old,
         assert by_old.get(part) == expected.get(part)
 
 
-@pytest.mark.parametrize("release", [FOURTH, FIFTH, EARLIER[-1]], ids=str)
+@pytest.mark.parametrize("release", as_programs([FOURTH, FIFTH, EARLIER[-1]]))
 async def test_previous_release_opens_what_today_wrote(release, make_cluster) -> None:
     """The way back stays open while the cluster version is pinned: for a node's files, and for the recipes' keys."""
     cluster = make_cluster(1)
@@ -131,7 +132,7 @@ async def test_previous_release_opens_what_today_wrote(release, make_cluster) ->
     assert json.loads(output(release.script("program.py", "show", url, release))) == contents
 
 
-@pytest.mark.parametrize("release", [FIFTH, EARLIER[-1]], ids=str)
+@pytest.mark.parametrize("release", as_programs([FIFTH, EARLIER[-1]]))
 def test_previous_release_opens_a_directory_of_today(release, tmp_path) -> None:
     """`file:` has no setting for a pin, so it rises no further than it must."""
     url = f"file:{tmp_path}"
@@ -140,6 +141,7 @@ def test_previous_release_opens_a_directory_of_today(release, tmp_path) -> None:
     assert output(release.code(read, url)).strip() == "today"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("first", "second"), [(SECOND, TODAY), (TODAY, SECOND), (FOURTH, TODAY), (TODAY, FOURTH)], ids=str
 )

@@ -12,7 +12,7 @@ import pytest
 
 from kvorum_sim.loop import seeded_start
 
-OPTIONS_OF_TESTS = re.compile(r"KVORUM_(E2E$|TEST_|MODEL_EXAMPLES)")
+OPTIONS_OF_TESTS = re.compile(r"KVORUM_(E2E$|TEST_(?!TIMES)|MODEL_EXAMPLES)")
 
 _seed = ""
 

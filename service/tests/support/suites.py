@@ -1,8 +1,9 @@
 """
-The pytest plugin that divides the tests into two suites: `make test` runs the short one, and `make test-rest` the long.
+The pytest plugin that divides the tests into three suites: short, long and extended. CI runs the first two.
 
 A test is long if its folder or one of its markers says that it is expensive, or needs a tool. The marker `essential`
-makes it short all the same; `essential(cases=2)` does so for its first two cases. Every other test is short.
+makes it short all the same; `essential(cases=2)` does so for its first two cases. The marker `extended` leaves a test
+to the release check; `extended(after=2)` keeps its first two cases in CI. Every other test is short.
 """
 
 from __future__ import annotations
@@ -18,31 +19,46 @@ if TYPE_CHECKING:
 
 LONG_FOLDERS = re.compile(r"e2e/|service/tests/(crash|process|releases|sim)/")
 LONG_MARKERS = {"needs", "process", "slow"}
+CHOICES = {"short": {"short"}, "long": {"long"}, "extended": {"extended"}, "ci": {"short", "long"}}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Without the option, both suites run."""
-    parser.addoption("--suite", choices=("short", "long"), help="run only the tests of this suite")
+    """Without the option, all suites run."""
+    parser.addoption("--suite", choices=list(CHOICES), help="run only this suite; ci means short and long")
 
 
 def _in_long_folder(path: Path, config: pytest.Config) -> bool:
     return bool(LONG_FOLDERS.match(path.as_posix().removeprefix(f"{config.rootpath.as_posix()}/")))
 
 
+def _is_among_first_cases(item: pytest.Item, marker: pytest.Mark, keyword: str) -> bool:
+    if marker.args or [*marker.kwargs] != [keyword] or not hasattr(item, "callspec"):
+        msg = f"{item.nodeid}: write {marker.name}, or {marker.name}({keyword}=N) on a parametrized test"
+        raise pytest.UsageError(msg)
+    return max(item.callspec.indices.values()) < marker.kwargs[keyword]
+
+
 def _is_essential(item: pytest.Item) -> bool:
     marker = item.get_closest_marker("essential")
     if marker is None or not (marker.args or marker.kwargs):
         return marker is not None
-    if marker.args or [*marker.kwargs] != ["cases"] or not hasattr(item, "callspec"):
-        msg = f"{item.nodeid}: write essential, or essential(cases=N) on a parametrized test"
-        raise pytest.UsageError(msg)
-    return max(item.callspec.indices.values()) < marker.kwargs["cases"]
+    return _is_among_first_cases(item, marker, "cases")
+
+
+def _is_extended(item: pytest.Item) -> bool:
+    return any(
+        not (marker.args or marker.kwargs) or not _is_among_first_cases(item, marker, "after")
+        for marker in item.iter_markers("extended")
+    )
 
 
 def _suite_of(item: pytest.Item) -> str:
+    if _is_essential(item):
+        return "short"
+    if _is_extended(item):
+        return "extended"
     markers = {marker.name for marker in item.iter_markers()}
-    is_long = markers & LONG_MARKERS or _in_long_folder(item.path, item.config)
-    return "long" if is_long and not _is_essential(item) else "short"
+    return "long" if markers & LONG_MARKERS or _in_long_folder(item.path, item.config) else "short"
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -56,7 +72,7 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
 def pytest_report_header(config: pytest.Config) -> list[str]:
     """Otherwise `make test TESTS=FILE` would leave out a file's long tests without a word."""
     is_short = config.getoption("suite") == "short"
-    return ["suite: only the short tests; make test-all runs the long ones too"] if is_short else []
+    return ["suite: only the short tests; make test-all runs the others too"] if is_short else []
 
 
 @pytest.hookimpl(wrapper=True)
@@ -64,5 +80,5 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """After the other plugins, which add markers."""
     yield
     if suite := config.getoption("suite"):
-        config.hook.pytest_deselected(items=[item for item in items if _suite_of(item) != suite])
-        items[:] = [item for item in items if _suite_of(item) == suite]
+        config.hook.pytest_deselected(items=[item for item in items if _suite_of(item) not in CHOICES[suite]])
+        items[:] = [item for item in items if _suite_of(item) in CHOICES[suite]]

@@ -15,6 +15,9 @@ from celery import Celery
 
 from kvorum.testing import LocalCluster, Process, wait_for
 from kvorum_client.backends.connection import _databases
+from tests.support.forked_nodes import forked_nodes
+
+__all__ = ["forked_nodes"]
 
 JOBS = """\
 import ctypes, json, os, pathlib, time

@@ -8,6 +8,9 @@ from django.test.utils import setup_databases, teardown_databases
 
 from kvorum.testing import LocalCluster
 from kvorum_client.backends.connection import _databases
+from tests.support.forked_nodes import forked_nodes
+
+__all__ = ["forked_nodes"]
 
 os.environ["DJANGO_SETTINGS_MODULE"] = "bakery.settings"
 django.setup()

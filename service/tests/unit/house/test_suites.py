@@ -1,4 +1,4 @@
-"""`make test` and `make test-rest` share all tests between them, and CI runs both."""
+"""Each test belongs to one suite, and CI or the release check runs that suite."""
 
 from __future__ import annotations
 
@@ -42,14 +42,13 @@ def collected(target):
     return [line for line in lines.splitlines() if "::" in line]
 
 
-@pytest.mark.slow
-def test_two_suites_are_the_whole_collection():
-    """No test is in both, and none is in neither."""
-    short, rest, whole = map(collected, ("test", "test-rest", "test-all"))
+@pytest.mark.extended
+def test_suites_are_the_whole_collection():
+    """No test is in two suites, and none is in no suite."""
+    short, rest, extended, whole = map(collected, ("test", "test-rest", "test-extended", "test-all"))
 
-    assert short
-    assert rest
-    assert sorted(short + rest) == sorted(whole)
+    assert all([short, rest, extended])
+    assert sorted(short + rest + extended) == sorted(whole)
 
 
 @pytest.fixture
@@ -57,7 +56,7 @@ def project(pytester, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makeini(
         "[pytest]\naddopts = -p tests.support.suites --import-mode=importlib\n"
-        "markers = slow\n  needs\n  process\n  essential"
+        "markers = slow\n  needs\n  process\n  essential\n  extended"
     )
     return pytester
 
@@ -77,6 +76,18 @@ def test_folder_and_markers_choose_the_suite(project):
     assert len(long - short) == len(long) == 7
 
 
+def test_marker_leaves_a_test_or_its_later_cases_to_the_release_check(project):
+    """CI runs all others."""
+    marked = TESTS.replace("mark.slow", "mark.extended").replace("essential(cases=1)", "extended(after=1)")
+    project.makepyfile(marked)
+
+    runs = (project.runpytest(f"--suite={name}", "--collect-only", "-q") for name in ("ci", "extended"))
+    in_ci, extended = ({line.partition("::")[2] for line in run.outlines if "::" in line} for run in runs)
+
+    assert in_ci == {"test_plain", "test_tool", "test_nodes[0]"}
+    assert extended == {"test_slow", "test_nodes[1]"}
+
+
 @pytest.mark.parametrize(("old", "new"), [("cases=1", "1"), ("cases=1", "case=1"), ("parametrize", "needs")])
 def test_wrong_use_of_the_marker_is_named(project, old, new):
     """It must not make all cases short."""
@@ -86,11 +97,11 @@ def test_wrong_use_of_the_marker_is_named(project, old, new):
 
 
 def test_workflow_runs_every_part_of_ci():
-    """Among them are both suites."""
+    """Among them are all suites."""
     (matrix,) = re.findall(r"part: \[(.*)\]", (ROOT / ".github/workflows/ci.yml").read_text())
 
     assert matrix.split(", ") == output(".ci/run", "--list").split()
-    assert {"test", "rest"} <= set(matrix.split(", "))
+    assert {"test", "rest", "extended"} <= set(matrix.split(", "))
 
 
 def test_help_begins_with_the_five_targets_of_a_newcomer():
