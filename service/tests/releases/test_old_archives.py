@@ -10,7 +10,7 @@ import pytest
 import kvorum
 from tests.releases.old_archives import archiving, exported
 from tests.releases.old_data import command, standalone
-from tests.releases.released import EARLIER, as_programs, output
+from tests.releases.released import EARLIER, TODAY, as_programs, output
 
 WITH_ARCHIVES = [each for each in EARLIER if each.has_tasks]
 each_release = pytest.mark.parametrize("release", WITH_ARCHIVES, ids=str)
