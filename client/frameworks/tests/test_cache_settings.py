@@ -200,3 +200,38 @@ def test_flask_takes_zero_and_the_number_minus_one_for_no_timeout():
     for timeout in (-1, "-1", 0, timedelta(0)):
         cache.set("page", "text", timeout)
         assert cache._entries.deadline(("page",)) == math.inf, timeout
+
+
+def test_a_subclass_of_djangos_durable_cache_sees_each_set_and_delete():
+    seen = []
+
+    class Audited(KvorumCache):
+        def set_many(self, data, *rest):
+            seen.append(data)
+            return super().set_many(data, *rest)
+
+        def delete(self, key, *rest):
+            seen.append(key)
+            return super().delete(key, *rest)
+
+    cache = Audited("memory:", {})
+    cache.set("page", "text")
+
+    assert cache.touch("page", 0)
+    assert seen == [{"page": "text"}, "page"]
+
+
+def test_a_subclass_of_flasks_durable_cache_may_override_only_the_calls_for_many_keys():
+    plain = of_flask()
+
+    class OfTenant(type(plain)):
+        def get_many(self, *keys):
+            return super().get_many(*(f"ana:{key}" for key in keys))
+
+        def set_many(self, mapping, timeout=None):
+            return super().set_many({f"ana:{key}": value for key, value in mapping.items()}, timeout)
+
+    cache = OfTenant("memory:", plain.key_prefix)
+
+    assert cache.set("page", "text")
+    assert (cache.get("page"), plain.get("page")) == ("text", None)

@@ -159,7 +159,10 @@ class KvorumCache(BaseCache):
         """Write a key. With ``nx`` this is `add`, and returns what that does."""
         if nx:
             return self.add(key, value, timeout, version)
-        self._entries.set(self._key(key, version), _pickled(value), self._until(timeout))
+        if self._is_in_memory:
+            self._entries.set(self._key(key, version), _pickled(value), self._until(timeout))
+        else:
+            self.set_many({key: value}, timeout, version)  # a subclass may override only that
         return None
 
     def set_many(
@@ -177,7 +180,10 @@ class KvorumCache(BaseCache):
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Set a new timeout for a key, and return whether the key exists."""
-        return self._entries.touch(self._key(key, version), self._until(timeout))
+        until = self._until(timeout)
+        if until <= wall():
+            return self.delete(key, version)
+        return self._entries.touch(self._key(key, version), until)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """

@@ -112,9 +112,7 @@ class BlockingCache:
         return self._run(self.logic.add(name, value, until), in_outage=False)
 
     def touch(self, name: Name, until: float) -> bool:
-        """Give a value another deadline; returns whether there is one."""
-        if until <= wall():
-            return bool(self.remove_many([name]))
+        """Give a value another deadline, in the future; returns whether there is a value."""
         return self._run(self.logic.touch(name, until), in_outage=False)
 
     def increment(self, name: Name, delta: Any, until: float | None = None) -> Any:
