@@ -1,4 +1,8 @@
-"""How a room says what its keys are for. The console and ``kvorum space`` add the answers up."""
+"""
+How a room says what its keys are for. The console and ``kvorum space`` add the answers up.
+
+To unpack a key takes longer than all the rest. So a room first looks at the bytes of its usual keys.
+"""
 
 from __future__ import annotations
 

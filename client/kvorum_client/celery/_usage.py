@@ -8,17 +8,19 @@ from kvorum_client._toolkit import usage
 from kvorum_client.celery._stored import SUBSPACE, entry_of
 from kvorum_client.tuples import pack
 
+_OF_RESULTS: Final = pack((SUBSPACE, "result")), pack((SUBSPACE, "chord"))
+_OF_DEAD: Final = pack((SUBSPACE, "aside"))
+
 
 def _body_of(entry: bytes) -> bytes:
     return pack((SUBSPACE, "body", entry_of((), entry).id))
 
 
 def _use_of(key: bytes) -> usage.Use:
-    match usage.below_home(key):
-        case ("result" | "chord", *_):
-            return usage.RESULTS
-        case ("aside", *_):
-            return usage.DEAD._replace(body_in_value=_body_of)
+    if key.startswith(_OF_RESULTS):
+        return usage.RESULTS
+    if key.startswith(_OF_DEAD):
+        return usage.Use(usage.DEAD.part, body_in_value=_body_of)
     return usage.QUEUES
 
 

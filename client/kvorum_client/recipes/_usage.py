@@ -8,8 +8,12 @@ from kvorum_client._toolkit import usage
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.tuples import pack
 
+_DEAD: Final = pack(("dead",))
+
 
 def _use_of(key: bytes) -> usage.Use:
+    if _DEAD not in key:
+        return usage.QUEUES
     match usage.below_home(key):
         case (str(queue), "dead", job_id):
             return usage.DEAD._replace(bodies=(pack((QUEUES, queue, "value", job_id)),))

@@ -56,18 +56,13 @@ class Row(NamedTuple):
     bytes: int
 
 
-class _Owned(NamedTuple):
-    """What a room says of a key. ``home`` is the program's ``path`` with the name of the room's subspace."""
-
-    use: Use
-    path: bytes
-    home: bytes
-
-
-def _owned(key: bytes) -> _Owned | None:
-    for found in _HOME_NAME.finditer(key):
-        if use := _HOMES[found[0]].use_of(key[found.start() :]):
-            return _Owned(use, key[: found.start()], key[: found.end()])
+def _use_of(key: bytes) -> tuple[Use, bytes, bytes] | None:
+    """What a room says of a key, the program's path, and the room's home below that path."""
+    end = 0
+    while found := _HOME_NAME.search(key, end):
+        begin, end = found.span()
+        if use := _HOMES[found[0]].use_of(key[begin:]):
+            return use, key[:begin], key[:end]
     return None
 
 
@@ -79,16 +74,17 @@ class _Tally:
         self._sums: dict[tuple[str, bytes], list[int]] = defaultdict(lambda: [0, 0])
         self._bodies: list[tuple[str, bytes, bytes]] = []
         """The part, home and key of what finished jobs store apart from their entries."""
-        self._letters: dict[bytes, tuple[_Owned, Callable[[bytes], bytes]]] = {}
-        """The entries whose values name their bodies."""
+        self._letters: dict[bytes, tuple[str, bytes, bytes, Callable[[bytes], bytes]]] = {}
+        """The entries whose values name their bodies, each with its part, home and path."""
 
     def add(self, key: bytes, size: int) -> None:
-        if owned := _owned(key):
-            part, place = owned.use.part, owned.home
-            for body in owned.use.bodies:
-                self._note_body(owned, body)
-            if owned.use.body_in_value:
-                self._letters[key] = owned, owned.use.body_in_value
+        if owned := _use_of(key):
+            use, path, place = owned
+            part = use.part
+            for body in use.bodies:
+                self._bodies.append((part, place, path + body))
+            if use.body_in_value:
+                self._letters[key] = part, place, path, use.body_in_value
         else:
             prefix = _PREFIX.match(key, len(self._start))
             part, place = OTHER, key[: prefix.end()] if prefix else b""
@@ -96,17 +92,14 @@ class _Tally:
         sums[0] += 1
         sums[1] += len(key) + size
 
-    def _note_body(self, entry: _Owned, body: bytes) -> None:
-        self._bodies.append((entry.use.part, entry.home, entry.path + body))
-
     async def move_bodies(self, inspector: Inspector) -> None:
         """The key of a body does not tell its job's state. So all bodies count for the queues, until this is done."""
         letters = [*self._letters]
         while letters:
             described = await inspector.describe(letters[:PAGE_KEYS])
             for key, found in zip(letters, described, strict=False):
-                entry, body_in = self._letters[key]
-                self._note_body(entry, body_in(found.value or b""))
+                part, home, path, body_in = self._letters[key]
+                self._bodies.append((part, home, path + body_in(found.value or b"")))
             del letters[: len(described)]
         while self._bodies:
             sizes = await inspector.sizes([key for *_, key in self._bodies[:PAGE_KEYS]])

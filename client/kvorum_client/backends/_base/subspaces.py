@@ -6,6 +6,7 @@ from typing import Final
 
 from kvorum_client._toolkit import usage
 from kvorum_client.backends._base.session_keys import DJANGO_CACHE, DJANGO_ENGINE, FLASK_CACHE
+from kvorum_client.tuples import pack
 
 CACHE: Final = "kvorum.cache"
 DJANGO_LOCKS: Final = "django-locks"
@@ -13,21 +14,17 @@ CHANNELS: Final = "channels"
 SOCKETIO: Final = "socketio"
 
 _DJANGO_SESSION: Final = DJANGO_CACHE.pattern()
-_FLASK_SESSION: Final = FLASK_CACHE.pattern()
+_FLASK_HOME: Final = pack((FLASK_CACHE.subspace,))
+_FLASK_SESSIONS: Final = tuple(pack((kind, FLASK_CACHE.start)).removesuffix(b"\0") for kind in ("value", "chunks"))
 
 
 def _of_django_cache(key: bytes) -> usage.Use:
-    match usage.below_home(key):
-        case ("value" | "chunks", str(name), *_) if _DJANGO_SESSION.search(name):
-            return usage.SESSIONS
-    return usage.CACHES
+    return usage.SESSIONS if _DJANGO_SESSION.search(key.decode("latin-1")) else usage.CACHES
 
 
 def _of_flask_cache(key: bytes) -> usage.Use:
-    match usage.below_home(key):
-        case (_, "value" | "chunks", str(name), *_) if _FLASK_SESSION.match(name):
-            return usage.SESSIONS
-    return usage.CACHES
+    after_prefix = key.find(0, len(_FLASK_HOME)) + 1
+    return usage.SESSIONS if key.startswith(_FLASK_SESSIONS, after_prefix) else usage.CACHES
 
 
 def _of_messages(key: bytes) -> usage.Use | None:
