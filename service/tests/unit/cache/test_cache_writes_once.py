@@ -153,6 +153,23 @@ def test_first_set_under_a_new_leader_is_stored_although_its_reply_is_late():
     play(story)
 
 
+@pytest.mark.parametrize("name", ["set", "add"])
+@pytest.mark.parametrize("is_at_leader", [True, False])
+def test_write_that_begins_after_the_leader_was_killed_is_stored(name, is_at_leader):
+    """An idle connection that has ended puts no write in doubt."""
+
+    async def story(world, writer, other):
+        site = writer if is_at_leader else other
+        await site.warm_up()
+        world.crash(world.leader().node_id, power=True)
+        writer.sockets.tunnels[writer.place] = other.sockets.tunnels[other.place]
+        await asyncio.sleep(LATE_S / 10)
+
+        assert (await site.call(name, KEY, FIVE, FOREVER), await other.call("get", KEY)) == (True, FIVE)
+
+    play(story)
+
+
 def test_leader_that_steps_aside_does_not_deny_a_write_that_it_has_done():
     """The write waits for its quorum when the node sends its clients away."""
 
