@@ -5,11 +5,12 @@ from __future__ import annotations
 import configparser
 import contextlib
 import json
+import re
 import tomllib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Iterable, Iterator
     from pathlib import Path
 
 SETTING: Final = "kvorum_tests"
@@ -48,7 +49,7 @@ def files_in(directories: Iterable[Path]) -> list[Path]:
 def first_line(files: Iterable[Path], used: Path | None = None) -> Line | None:
     """The setting in the first of these files that has one. An empty value counts only in ``used``, pytest's file."""
     for file in files:
-        for value in _values_in_file(file):
+        for value in map(_bare, _values_in_file(file)):
             if value in MODES or (not value and file == used):
                 return Line(file, value)
     return None
@@ -64,22 +65,30 @@ def _values_in_file(file: Path) -> Iterable[str]:
     if SETTING not in text:
         return ()
     try:
-        return _values_in_table(tomllib.loads(text))
+        return _values_in_toml(tomllib.loads(text))
     except tomllib.TOMLDecodeError:
         return _values_in_ini(text)
 
 
-def _values_in_table(table: Mapping[str, object]) -> Iterator[str]:
-    for name, value in table.items():
-        if isinstance(value, dict):
-            yield from _values_in_table(value)
-        elif name == SETTING and isinstance(value, str):
+def _values_in_toml(part: object) -> Iterator[str]:
+    if isinstance(part, dict):
+        if isinstance(value := part.get(SETTING), str):
             yield value
+        part = [*part.values()]
+    if isinstance(part, list):
+        for inner in part:
+            yield from _values_in_toml(inner)
 
 
 def _values_in_ini(text: str) -> list[str]:
-    parser = configparser.RawConfigParser(strict=False, inline_comment_prefixes=("#", ";"))
-    parser.optionxform = str  # type: ignore[assignment,method-assign]  # names keep their case, as in pytest
+    parser = configparser.RawConfigParser(strict=False)
+    parser.optionxform = _bare  # type: ignore[assignment,method-assign]  # names keep their case, as in pytest
     with contextlib.suppress(configparser.ParsingError):  # the parser keeps all good lines
-        parser.read_string(f"[above the first section]\n{text}")
-    return [section[SETTING].strip("\"'") for section in parser.values() if SETTING in section]
+        parser.read_file(["[above the first section]", *text.splitlines()])
+    return [section[SETTING] for section in parser.values() if SETTING in section]
+
+
+def _bare(text: str) -> str:
+    """The first line of a name or value, without its comment and its quotes."""
+    before_comment = re.split(r"[#;\n]", text.strip())[0]
+    return before_comment.strip().strip("\"'“” ")
