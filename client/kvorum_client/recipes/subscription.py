@@ -36,6 +36,7 @@ from kvorum_client.tuples import pack, unpack
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from kvorum_client import Transaction as ClientTransaction
     from kvorum_client.database import AsyncChanges, AsyncDatabase, AsyncTransaction, Database, Transaction
     from kvorum_client.toolkit import Key, Seconds
 
@@ -139,15 +140,16 @@ class AsyncSubscription:
         """Make `run` return after its current transaction; later runs return at once. Any thread may call this."""
         self._stop.set()
 
-    async def _stored_position(self) -> _Position:
-        keys = [self._key, self._history_key]
-        stored, history = await self._db.client.run(lambda tr: tr.get_many(keys, family=FAMILY))
+    async def _stored_position(self, tr: ClientTransaction) -> _Position:
+        """Nodes of 0.2.0 have no ``get_many``."""
+        stored = await tr.get(self._key, family=FAMILY)
+        history = await tr.get(self._history_key, family=FAMILY)
         position: Any = (None, None, None, 0) if stored is None else unpack(stored)
         version, handled = position[2:] if position[:2] == self._range else (None, 0)
         return version, handled, (history or b"").decode()
 
     async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
-        version, handled, history = await self._stored_position()
+        version, handled, history = await self._db.client.run(self._stored_position)
         while not self._stop.is_set:
             changes = await on_loop(self._watch(version, history))
             try:

@@ -46,3 +46,21 @@ def test_memory_cache_names_the_upgrade_and_the_durable_one_works(make_cluster) 
             with pytest.raises(NotOfferedError, match=r"upgrade all nodes to kvorum 0\.8\.0"):
                 call()
         assert Cache(db).set("k", 1)
+
+
+@pytest.mark.extended
+def test_subscription_needs_no_new_call(make_cluster) -> None:
+    """Its second run resumes."""
+    seen = []
+
+    def handle(tr, change):
+        seen.append(change.value)
+        if not change.cleared:
+            subscription.stop()
+
+    with kvorum.connect(f"{alone(make_cluster(1), SECOND)}?timeout=30") as db:
+        for price in (3, 4):
+            db.set(("price", "tea"), price)
+            subscription = kvorum.Subscription(db, "report", "price")
+            subscription.run(handle)
+    assert seen == [None, 3, 4]
