@@ -277,7 +277,6 @@ class Feed:
                     if not await self._is_same_history(point):
                         break
                     self._advance(events, newest)
-                    watch._remember(newest)  # noqa: SLF001 - as above
                     if asyncio.get_running_loop().time() - self._refreshed_at >= REFRESH_S:
                         self._due.set()
         except KvorumError as problem:
@@ -332,7 +331,8 @@ class Feed:
 
     def _advance(self, events: list[Any], version: int | None) -> None:
         if not isinstance(state := self.state, Exception):
-            self.state = self._after(state, events, version)
+            self.state = snapshot = self._after(state, events, version)
+            self.caller.points.remember(snapshot.version, self._point)  # a watch may begin there
 
     def _after(self, snapshot: MirrorSnapshot, events: list[Any], version: int | None) -> MirrorSnapshot:
         snapshot = snapshot._after(events, version or 0)  # noqa: SLF001 - of this package

@@ -164,7 +164,33 @@ async def of_a_poll(db, start):
     return version
 
 
-@pytest.mark.parametrize("take", [inside_a_reply_of_changes, inside_a_reply_of_events, of_an_event, of_a_poll])
+async def of_a_mirror(db, _):
+    async with db.mirror() as mirror:
+        await db.set("k", "mirrored")
+        await asyncio.sleep(1)
+        return mirror.version
+
+
+async def of_a_refreshed_mirror(db, _):
+    """Its watch is down, and a write comes between the two calls of its refresh."""
+    async with db.mirror() as mirror:
+        feed, ask = mirror._feed, mirror._feed._changes_after
+
+        async def ask_after_a_write(*arguments):
+            await db.set("k", "between")
+            return await ask(*arguments)
+
+        feed._watcher.cancel()
+        feed._changes_after = ask_after_a_write
+        await db.set("k", "before")
+        await mirror.refresh()
+        return mirror.version
+
+
+@pytest.mark.parametrize(
+    "take",
+    [inside_a_reply_of_changes, inside_a_reply_of_events, of_an_event, of_a_poll, of_a_mirror, of_a_refreshed_mirror],
+)
 @simulated
 async def test_resumed_watch_notices_a_revert(site, take):
     """Meanwhile another watch of its client passes the same version in the new history."""
