@@ -27,6 +27,8 @@ _SECTIONS: Final = {
 }
 """The files in which pytest looks for its settings, each with the section that it reads."""
 
+_PYTEST_SECTION_NAMES: Final = ("pytest", "tool:pytest", "ini_options")
+
 
 class Line(NamedTuple):
     """The setting as it stands in a file, in any section."""
@@ -62,7 +64,7 @@ def _values_in_file(file: Path) -> Iterable[str]:
     except OSError:
         return ()
     text = data.decode(json.detect_encoding(data), "replace")
-    if SETTING not in text:
+    if SETTING not in _normalized(text):
         return ()
     try:
         return _values_in_toml(tomllib.loads(text))
@@ -70,12 +72,13 @@ def _values_in_file(file: Path) -> Iterable[str]:
         return _values_in_ini(text)
 
 
-def _values_in_toml(part: object) -> Iterator[str]:
+def _values_in_toml(part: object, section: str = "") -> Iterator[str]:
     if isinstance(part, dict):
-        if isinstance(value := part.get(SETTING), str):
-            yield value
-        part = [*part.values()]
-    if isinstance(part, list):
+        for name, value in part.items():
+            if isinstance(value, str) and _is_setting(name, section):
+                yield value
+            yield from _values_in_toml(value, name)
+    elif isinstance(part, list):
         for inner in part:
             yield from _values_in_toml(inner)
 
@@ -85,7 +88,16 @@ def _values_in_ini(text: str) -> list[str]:
     parser.optionxform = _bare  # type: ignore[assignment,method-assign]  # names keep their case, as in pytest
     with contextlib.suppress(configparser.ParsingError):  # the parser keeps all good lines
         parser.read_file(["[above the first section]", *text.splitlines()])
-    return [section[SETTING] for section in parser.values() if SETTING in section]
+    return [value for section in parser.values() for name, value in section.items() if _is_setting(name, section.name)]
+
+
+def _is_setting(name: str, section: str) -> bool:
+    """In pytest's own sections, capitals and a hyphen count too. Elsewhere, such a name belongs to another tool."""
+    return (_normalized(name) if section in _PYTEST_SECTION_NAMES else name) == SETTING
+
+
+def _normalized(text: str) -> str:
+    return text.lower().replace("-", "_")
 
 
 def _bare(text: str) -> str:

@@ -28,7 +28,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         name = item.nodeid.partition("[")[0].split("::")[1]
         (others if name in plan["names"].get(str(item.path), ()) else chosen).append(item)
         if item.nodeid in plan["listed"]:
-            item.add_marker(pytest.mark.timeout(LISTED_TIMEOUT_S), append=False)
+            item.add_marker(pytest.mark.timeout(LISTED_TIMEOUT_S, func_only=True), append=False)
     config.hook.pytest_deselected(items=others)
     items[:] = chosen
 

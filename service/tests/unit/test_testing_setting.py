@@ -23,6 +23,8 @@ PYPROJECT = {"pyproject.toml": f"[tool.pytest.ini_options]\n{TOML}"}
         (PYPROJECT | {"pytest.ini": ""}, [], True, f"{INI} below [pytest] in"),
         ({"pyproject.toml": f"[pytest]\n{TOML}"}, [], True, f"{TOML} below [tool.pytest.ini_options]"),
         ({"tox.ini": f"[pytest]\n[flake8]\n{INI}"}, [], True, "has followed it"),
+        ({"pytest.ini": "[pytest]\nKVORUM-TESTS:\xa0isolated"}, [], True, "has followed it"),
+        ({"pyproject.toml": '[tool.pytest.ini_options]\nkvorum-tests = "isolated"'}, [], True, "has followed it"),
         ({"pytest.ini": "", "tox.ini": "[pytest]\nkvorum_tests: 'isolated' ; why"}, [], True, "has followed it"),
         ({"pytest.ini": "", "pyproject.toml": f"[tool]\npytest.{TOML} # why"}, [], True, "has followed it"),
         ({"pyproject.toml": f"[[tool.mypy.overrides]]\n{TOML}"}, [], True, "has followed it"),
