@@ -80,7 +80,7 @@ def class_and_bases(module: str, name: str) -> list[ast.ClassDef]:
     body = ast.parse((BACK_ENDS_FOLDER / f"{module}.py").read_text(encoding="utf-8")).body
     for node in body:
         if isinstance(node, ast.ImportFrom) and name in [alias.name for alias in node.names]:
-            return class_and_bases(str(node.module).rpartition(".")[2], name)
+            return class_and_bases(str(node.module).removeprefix("kvorum_client.backends.").replace(".", "/"), name)
     classes = {node.name: node for node in body if isinstance(node, ast.ClassDef)}
     bases = [classes[base] for base in map(ast.unparse, classes[name].bases) if base in classes]
     return [classes[name], *bases]

@@ -203,6 +203,7 @@ def test_flask_takes_zero_and_the_number_minus_one_for_no_timeout():
 
 
 def test_a_subclass_of_djangos_durable_cache_sees_each_set_and_delete():
+    """The calls for one key go through the methods that a program has overridden."""
     seen = []
 
     class Audited(KvorumCache):
@@ -222,6 +223,7 @@ def test_a_subclass_of_djangos_durable_cache_sees_each_set_and_delete():
 
 
 def test_a_subclass_of_flasks_durable_cache_may_override_only_the_calls_for_many_keys():
+    """The calls for one key then follow the subclass too."""
     plain = of_flask()
 
     class OfTenant(type(plain)):

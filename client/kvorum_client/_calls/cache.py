@@ -44,6 +44,11 @@ _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
 _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
 
 
+def _is_in_doubt(write: TrackedWrite) -> bool:
+    """Whether a write may have stored something. No leader has the epoch 0, so none has done a write that names it."""
+    return write.may_be_done and write["epoch"] != 0 and write["type"] not in _REMOVALS
+
+
 def _is_in_finalizer() -> bool:
     """Whether the caller has interrupted the event loop, and so cannot wait for it."""
     return here.host is not None and here.host.spare is not None
@@ -181,10 +186,9 @@ class CacheCalls:
             if reply.new_epoch is None:
                 return reply
             self._epoch = reply.new_epoch
-            is_in_doubt = write.may_be_done and epoch != 0 and fields["type"] not in _REMOVALS  # no leader has epoch 0
             is_same_leadership = abs(reply.new_epoch - epoch) < EPOCHS_APART
             would_remember = is_same_leadership and clock() - began < EPOCH_S_MIN
-            if is_in_doubt and not would_remember:
+            if _is_in_doubt(write) and not would_remember:
                 if is_same_leadership and fields["type"] in _COUNTED_ONCE:
                     raise OutcomeUnknownError(_FORGOTTEN)
                 return await self._drop(fields)

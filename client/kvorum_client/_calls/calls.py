@@ -153,6 +153,11 @@ class _Failures:
         """Whether the throttle takes the write back. Safety: its next try has a new identity."""
         return isinstance(self.latest, OverloadedError) and name in THROTTLED and not self.unknown
 
+    def note_in(self, fields: dict[str, object]) -> None:
+        """Tell a tracked write whether one of its attempts may have been done."""
+        if isinstance(fields, TrackedWrite):
+            fields.may_be_done |= self.unknown
+
     def leave_unknown(self, fields: dict[str, object]) -> bool:
         """Whether the write may have been done."""
         is_decided = "client_id" in fields and self.latest is not None and self.latest.code in _DECIDED_BY_APPLY
@@ -510,8 +515,7 @@ class Caller:
                 problem = failure
             retry = self._judge(problem, kind, pool, seen)
             failed.add(problem, retry, pool.endpoint, repeatable=repeatable, closed=self._closed)
-            if isinstance(fields, TrackedWrite):
-                fields.may_be_done |= failed.unknown
+            failed.note_in(fields)
             if not await self._goes_on(method.name, retry, failed, deadline):
                 break
             pool = sent = None

@@ -47,11 +47,7 @@ class Judge:
                 self._known[call.program, seen] = min(call.ended, self._known.get((call.program, seen), NEVER))
         self._clears = [call for call in calls if call.kind == "CLEAR"]
         self._settled = {call: self._settled_at(call) for call in calls if call.kind not in READS}
-        self._first_read: dict[int, Moment] = {}
-        """When a read first returned the value of a write, by the write's number."""
-        for call in calls:
-            if call.kind in READS and call.result is not None:
-                self._first_read[call.result] = min(call.ended, self._first_read.get(call.result, NEVER))
+        self._first_read = _first_reads(calls)
 
     def _settled_at(self, write: Call) -> Moment:
         """From when on a write cannot take effect any more."""
@@ -86,6 +82,10 @@ class Judge:
             return earlier.ended < later.begun
         return self._settled[earlier] < later.begun
 
+    def _is_older(self, source: Call, change: Call) -> bool:
+        """Whether a write whose value was read has taken effect before a change."""
+        return self._precedes(source, change) or self._first_read[source.number] < change.begun
+
     def _why_seen(self, write: Call, read: Call) -> str:
         """Why a read must show a write that has returned before it; empty if it need not."""
         if read.kind == "strict read":
@@ -102,8 +102,7 @@ class Judge:
             yield f"{read} has a value that nobody had written"
             return
         for newer in changes:
-            is_newer = self._precedes(source, newer) or self._first_read[source.number] < newer.begun
-            if not (is_newer and newer.has_returned_before(read.begun)):
+            if not (self._is_older(source, newer) and newer.has_returned_before(read.begun)):
                 continue
             if why := self._why_seen(newer, read):
                 yield f"{read} has the older value of {source}, although {newer} had returned, and {why}"
@@ -129,12 +128,7 @@ class Judge:
                 yield f"{other} counts {times} times in {increment}"
             elif not times and (other is increment or _is_there_for(other, increment)):
                 yield f"{other} is missing in the sum of {increment}"
-            if other.is_ok and not other.is_dropped and _under_two_leaders(other, increment):
-                yield from (
-                    f"{each} counts under two leaders: in {other}, and in {increment}"
-                    for each in others
-                    if _times_in(other, each) and _times_in(increment, each)
-                )
+        yield from _counted_under_two_leaders(increment, others)
 
     def _of_add(self, add: Call, others: list[Call]) -> Iterator[str]:
         rivals = [other for other in others if other is not add and other.begun < add.ended]
@@ -143,6 +137,23 @@ class Judge:
         for rival in rivals:
             if add.result and rival.result and _in_one_leadership(add, rival):
                 yield f"{add} and {rival} have both won within one leadership"
+
+
+def _first_reads(calls: Sequence[Call]) -> dict[int, Moment]:
+    """When a read first returned the value of a write, by the write's number."""
+    first: dict[int, Moment] = {}
+    for call in calls:
+        if call.kind in READS and call.result is not None:
+            first[call.result] = min(call.ended, first.get(call.result, NEVER))
+    return first
+
+
+def _counted_under_two_leaders(increment: Call, others: list[Call]) -> Iterator[str]:
+    for earlier in others:
+        if earlier.is_ok and not earlier.is_dropped and _under_two_leaders(earlier, increment):
+            for each in others:
+                if _times_in(earlier, each) and _times_in(increment, each):
+                    yield f"{each} counts under two leaders: in {earlier}, and in {increment}"
 
 
 def _times_in(summed: Call, increment: Call) -> int:

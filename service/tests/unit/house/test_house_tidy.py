@@ -70,6 +70,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # A probe is kept until the cluster answers, or its client is closed.
         "client/kvorum_client/backends/breaker.py",
         # The history waits for its schedules.
+        "service/kvorum_sim/blocking/host.py",
         "service/kvorum_sim/programs/workers.py",
         "service/kvorum_sim/programs/tasks.py",
         # The task that starts a node tells everybody who waits for the node how it went.

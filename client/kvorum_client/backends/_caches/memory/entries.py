@@ -140,8 +140,9 @@ class MemoryEntries:
         if count and not self.stats.dropped:
             log.warning(
                 "the memory cache drops a write: a value has more than %d bytes or exceeds the cache's budget, "
-                "the node has too many caches, or the leader has changed during the write",
+                "the node has too many caches, or the leader has changed during the write; the cache's prefix is %r",
                 VALUE_BYTES_MAX,
+                self._scope or "",
             )
         self.stats.dropped += count
 
