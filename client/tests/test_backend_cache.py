@@ -252,6 +252,7 @@ def small_store(tmp_path):
             yield db
 
 
+@pytest.mark.extended
 @pytest.mark.process
 def test_crawlers_never_fill_the_quota_and_the_caches_take_writes_again(small_store):
     """Three caches without a budget are offered five times the quota."""

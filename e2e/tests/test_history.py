@@ -114,8 +114,8 @@ def workload(*arguments: str) -> list[str]:
     return [sys.executable, str(WORKLOAD), *arguments]
 
 
+@pytest.mark.extended
 @pytest.mark.process
-@pytest.mark.slow
 def test_writers_pass_their_own_judge_across_a_killed_leader(tmp_path: Path) -> None:
     """On three nodes of this machine, one of them killed: the writers print a whole history, and it is legal."""
     stop, log = tmp_path / "stop", tmp_path / "log"
@@ -144,8 +144,8 @@ def until_batches(log: Path, count: int) -> None:
         time.sleep(0.05)
 
 
+@pytest.mark.extended
 @pytest.mark.process
-@pytest.mark.slow
 def test_verify_notices_a_missing_key(tmp_path: Path) -> None:
     """`verify` passes on what `load` wrote, and fails on one key more."""
     environment = os.environ | {"PYTHONPATH": str(ROOT / "client")}

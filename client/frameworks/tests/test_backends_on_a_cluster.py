@@ -55,6 +55,7 @@ def url_of(nodes, path):
     return f"{nodes.url}/{path}?token_file={nodes.directory}/token&timeout=60"
 
 
+@pytest.mark.extended
 async def test_what_they_store_goes_through_an_export(closed, tmp_path):
     """Chunks, counters and times to live too; then each deletes its own keys, and no others."""
     url, copy, large = url_of(closed, "shop/export"), f"file:{tmp_path}/copy", b"x" * 2_500_000

@@ -79,6 +79,7 @@ def test_a_conversation_is_interrupted_resumed_forked_and_copied(url):
     assert stored_bytes(url) == 0
 
 
+@pytest.mark.extended
 def test_pruning_frees_the_space_of_a_thread_of_50_mb(url):
     """Its last state is above the limits of a value and of a transaction."""
 
@@ -144,6 +145,7 @@ def test_pruning_takes_more_operations_than_a_commit_has(kvorum_db):
     assert kvorum_db.count() == (110 + 2) * (1 + len(channels))
 
 
+@pytest.mark.extended
 def test_pruning_makes_room_in_a_store_at_its_quota(tmp_path):
     """The node's files shrink, and the thread goes on from its last saved state."""
     settings = (

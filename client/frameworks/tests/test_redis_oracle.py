@@ -187,10 +187,10 @@ def server(tmp_path_factory):
             process.kill()
 
 
-def first_surprise(pair, server, kind):
+def first_surprise(pair, server, kind, seeds=SEEDS):
     """The first difference that no row of the table allows, with its seed."""
     options = KINDS[kind]["flask" if pair is Flask else "django"]
-    for seed in SEEDS:
+    for seed in seeds:
         with in_memory():
             for found in pair(server, seed, "memory:?timeout=60", options).differences(CALLS):
                 if not any(explains(found) for explains in ROWS[pair].values()):
@@ -200,10 +200,11 @@ def first_surprise(pair, server, kind):
 
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize("pair", ROWS)
-def test_random_calls_differ_only_as_the_manual_says(server, pair, kind):
+@pytest.mark.parametrize("seeds", [SEEDS[:1], pytest.param(SEEDS[1:], marks=pytest.mark.extended)], ids=str)
+def test_random_calls_differ_only_as_the_manual_says(server, pair, kind, seeds):
     """Results are compared, and the values and timeouts of the call's keys."""
     assert [row for row in ROWS[pair] if f"\n| {row} |" not in PAGE] == []
-    assert first_surprise(pair, server, kind) is None
+    assert first_surprise(pair, server, kind, seeds) is None
 
 
 def plant_a_lost_timeout(patch):

@@ -12,6 +12,7 @@ from bench.fleet_overload import recovery_s
 from bench.machine import ROOT
 
 
+@pytest.mark.extended
 def test_programs_reach_real_nodes_with_tls_and_a_login(tmp_path):
     """The row counts connections, so the machine's speed doesn't matter."""
     flags = ["--only", "watches", "--scale=0.003", "--seconds=0.5", "--dir", tmp_path, "--json", tmp_path / "result"]

@@ -7,6 +7,7 @@ import pytest
 from bench import runner
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 def test_restores_equal_the_record_of_the_clients(tmp_path):
     """A leader and the archiver are killed. How near the times are is left to the campaign: it hangs on the machine."""

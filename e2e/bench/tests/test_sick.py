@@ -12,6 +12,7 @@ from bench.sick_programs import Record
 from bench.sick_rows import Row, complaints, waits_of
 
 
+@pytest.mark.extended
 @pytest.mark.needs("cc")
 def test_a_disk_fault_and_a_cut_reach_real_nodes(tmp_path):
     """Whether the rows are good depends on the machine's speed, so only the benchmark judges that."""

@@ -25,7 +25,7 @@ HOUR = 3600
 
 pytestmark = [
     pytest.mark.needs("prometheus", "promtool", "node", "npm"),
-    pytest.mark.slow,
+    pytest.mark.extended,
     pytest.mark.xdist_group("dashboard"),
 ]
 

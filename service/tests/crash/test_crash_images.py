@@ -49,6 +49,7 @@ def test_crash_lives_do_everything_a_log_is_asked_for() -> None:
     assert [act for act in MUST_HAPPEN if not acts[act]] == []
 
 
+@pytest.mark.extended
 def test_crash_images_are_the_same_for_the_same_seed() -> None:
     """A failure can be shown again by its two numbers."""
     first, second = (
@@ -93,14 +94,14 @@ def _unsynced(call: str):
     return alter
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("call", ["sync_data", "sync_file", "sync_directory"])
 def test_crash_images_find_a_log_that_does_not_sync(call: str) -> None:
     """Bugs 59 and 63: acknowledged before it is durable, or in a file whose name is not."""
     assert _found_out(alter=_unsynced(call)) != ""
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_crash_images_find_a_recovery_that_checks_no_checksum(monkeypatch: pytest.MonkeyPatch) -> None:
     """A torn group that is taken for whole comes back as entries nobody appended."""
     monkeypatch.setattr(recovery, "group_at", _refuses_nothing)
@@ -109,7 +110,7 @@ def test_crash_images_find_a_recovery_that_checks_no_checksum(monkeypatch: pytes
     assert _found_out() != ""
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_crash_images_find_a_recovery_that_deletes_before_it_has_written(monkeypatch: pytest.MonkeyPatch) -> None:
     """The old copy of the last group must stay until the new one is durable."""
     take_over = segmented_log._take_over

@@ -15,6 +15,7 @@ SEED = 5
 STEP = 6
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.essential(cases=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)

@@ -63,7 +63,7 @@ def killed(
     return json.loads(found.stdout)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 def test_store_killed_anywhere_holds_the_log_applied_up_to_one_index(tmp_path: Path) -> None:
     """Bug 66: applied index and rows agree after every kill, and what was flushed is there."""

@@ -326,6 +326,7 @@ def test_archiver_follows_a_restored_cluster_and_refuses_one_that_was_set_back(t
         assert [*rounds.history().pieces()] == pieces
 
 
+@pytest.mark.extended
 def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
     """And after going back, the old release still shows the last backup, and lists and prunes the prefix."""
     with LocalCluster(tmp_path, size=1) as cluster:
@@ -349,6 +350,7 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
         assert len(rounds.history().backups) == 1
 
 
+@pytest.mark.extended
 def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path) -> None:
     """On a closed cluster over TLS. Through a tunnel, because the node's own machine needs no token."""
     certificates, settings = Certificates(tmp_path / "tls"), "[cluster]\nform_closed = true"

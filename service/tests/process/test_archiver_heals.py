@@ -55,6 +55,7 @@ def name_in(request):
     return request.path.partition("?")[0].removeprefix(f"/{BUCKET}/")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("fault", ["lost", 200, 400, 404])
 def test_one_bad_answer_to_any_request_is_over_with_the_next_attempt(weed, fault):
     """The store refuses to overwrite, and knows no checksums. Its 200 is a lie, with a body that makes no sense."""

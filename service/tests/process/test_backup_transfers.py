@@ -70,6 +70,7 @@ def kind_of(request):
     return request.command, tuple(sorted(each.partition("=")[0] for each in request.path.partition("?")[2].split("&")))
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(3600)
 def test_backup_is_saved_and_restored_through_a_bad_link(weed, tmp_path):
     """

@@ -200,6 +200,7 @@ def half_way(node, place, folder):
             save.kill()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("fault", "where"),
     [

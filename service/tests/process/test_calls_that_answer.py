@@ -109,6 +109,7 @@ async def test_transaction_sees_its_own_writes_and_depends_on_what_it_read(clien
             await transaction.commit()
 
 
+@pytest.mark.extended
 async def test_answers_stay_exact_under_leader_kills(make_cluster):
     """Each number is returned once; a key that one worker alone sets and removes always answers yes."""
     cluster = make_cluster()

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from tests.support.harness import Cluster
 
 
+@pytest.mark.extended
 async def test_copies_refuse_to_start_beside_the_originals_and_become_a_cluster_of_their_own(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -104,6 +104,7 @@ async def test_restart_of_all_nodes_replays_the_log_exactly_once(make_cluster: C
     assert reply.value == b"942"
 
 
+@pytest.mark.extended
 @pytest.mark.timeout(600)
 async def test_rolling_kills_under_load_keep_replicas_equal(make_cluster: Callable[..., Cluster]) -> None:
     """Each node in turn, leader or not, is killed and restarted while writers run through all of them."""

@@ -71,6 +71,7 @@ def test_demo_leader_killed_nothing_lost_nothing_left(tmp_path):
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_demo_kept_nodes_run_on_until_they_are_told_to_stop(tmp_path):
     """With --keep the cluster and a shop stay up, and the output says how to end them; here the nodes run Paxos."""
     with demo(tmp_path, "--writes", "500", "--keep", "--algorithm", "paxos") as process:
@@ -90,6 +91,7 @@ def test_demo_kept_nodes_run_on_until_they_are_told_to_stop(tmp_path):
         until(lambda: not nodes_below(tmp_path) and not processes_with(url.encode()))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_demo_interrupted_cleans_up(tmp_path, number):
     """SIGINT or SIGTERM, once or many times, stops the nodes, removes their files, and then says so."""

@@ -71,6 +71,7 @@ async def fill_and_free(cluster: Cluster, full: Node, prefix: bytes) -> dict[byt
     return wanted
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("killed", [False, True], ids=["it goes on", "it is killed and started while full"])
 @pytest.mark.parametrize("role", ["follower", "leader"])
 async def test_full_disk_met_by_the_store_is_survived(
@@ -137,6 +138,7 @@ async def test_full_node_stops_when_it_is_told_to(small_disks: Callable[..., Clu
     await cluster.holds(wanted)
 
 
+@pytest.mark.extended
 async def test_all_disks_full_stop_the_cluster_and_space_brings_it_back(small_disks: Callable[..., Cluster]) -> None:
     """Writes are refused or of unknown outcome, no node ends, and with space the cluster serves as if nothing were."""
     cluster = small_disks(STORE_MEETS_IT)

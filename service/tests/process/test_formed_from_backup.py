@@ -136,6 +136,7 @@ async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None
     assert (await first.call(get(next(iter(later))))).value != next(iter(later.values()))
 
 
+@pytest.mark.extended
 async def test_drill_saves_nothing_into_the_prefix_of_the_original(saved, make_cluster, tmp_path) -> None:
     """Whichever node is asked. If it is told to, and the original saves again, status and metric say so."""
     prefix = shutil.copytree(saved.prefix, tmp_path / "backups")
@@ -260,6 +261,7 @@ async def test_keys_that_come_late_are_found(saved, store, make_cluster) -> None
     await cluster.is_one(saved.wanted)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("by", ["setting", "command"])
 async def test_restored_cluster_is_closed_before_it_serves(make_cluster, tmp_path, by) -> None:
     """The backup is of the first release, which knew no rights; writes without a token are tried all the time."""

@@ -93,6 +93,7 @@ def has_free(volume, share):
     return shutil.disk_usage(volume).free > share * VOLUME
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("way", "value_bytes"),
     [("expiry", 300_000), ("clear", 1_000_000), ("overwritten key", 50_000), ("a third is deleted", 100_000)],
@@ -149,6 +150,7 @@ with kvorum.connect(sys.argv[1]) as db:
 """
 
 
+@pytest.mark.extended
 def test_directory_of_an_earlier_release_heals_although_its_table_fits_no_merge(tmp_path, retain):
     """0.5.0 has left a table of 43 MiB, and 12 MiB are free. What is not deleted takes 6 MiB."""
     with small_volume(tmp_path / "volume", 100 * MEBIBYTE) as volume:
@@ -219,6 +221,7 @@ async def test_reads_go_on_after_a_write_that_cannot_be_fenced(volume):
         assert not db.client._caller._fence.abandoned
 
 
+@pytest.mark.extended
 def test_open_directory_heals_again_and_again(volume, retain):
     """A cache at its limit: writes are refused and taken in turn, and no other error shows."""
     retain(1)
@@ -241,6 +244,7 @@ def test_write_that_does_not_fit_is_refused_and_smaller_ones_are_taken(tmp_path)
             assert list(db.items()) == [("small", b"1")]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("nodes", [1, 3])
 async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluster, nodes):
     """Each node has a volume of its own, and all fill up together."""

@@ -49,6 +49,7 @@ async def test_three_nodes_become_five_and_three_again_under_load(make_cluster: 
     await cluster.holds(outcomes.acknowledged)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("is_removed", [False, True], ids=["member", "removed"])
 async def test_older_copy_of_a_volume_from_when_its_node_was_alone_serves_nobody(
     make_cluster: Callable[..., Cluster], tmp_path: Path, *, is_removed: bool
@@ -147,6 +148,7 @@ async def _is(node: Node, standing: str) -> bool:
     return bool((await asyncio.to_thread(node.page))["membership"] == standing)
 
 
+@pytest.mark.extended
 async def test_two_disks_wiped_one_after_the_other_nothing_is_lost(make_cluster: Callable[..., Cluster]) -> None:
     """A node with an empty disk comes back by itself as a learner and becomes a voter; then the next one may."""
     cluster = make_cluster()
@@ -187,6 +189,7 @@ async def test_planned_stop_of_the_leader_under_load_fails_no_write(make_cluster
     await cluster.holds(outcomes.acknowledged | own_outcomes.acknowledged)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("restarted", [False, True])
 async def test_newcomer_that_nobody_added_is_not_born_beside_the_cluster(
     make_cluster: Callable[..., Cluster], *, restarted: bool

@@ -8,6 +8,8 @@ import random
 import struct
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import encode, get_status, ping, raw_connection, set_key
@@ -95,6 +97,7 @@ async def test_half_a_request_then_silence_disturbs_nobody(make_cluster: Callabl
         assert (await leader.call(set_key(b"k", b"v"))).ok
 
 
+@pytest.mark.extended
 async def test_bad_bytes_on_peer_and_http_ports_do_not_disturb_the_cluster(
     make_cluster: Callable[..., Cluster],
 ) -> None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
+
 from kvorum_client import KvorumClient
 from tests.support.harness import Cluster, Node, ask
 from tests.support.waiting import eventually
@@ -77,6 +79,7 @@ class Writers:
         await asyncio.gather(*self._tasks)
 
 
+@pytest.mark.extended
 async def test_no_client_notices_that_leadership_moves(make_cluster: Callable[..., Cluster]) -> None:
     """Six moves and one planned stop of the leader under ten clients: no failed call, exact counters, seven terms."""
     cluster = make_cluster(settings=SETTINGS)

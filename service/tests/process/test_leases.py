@@ -85,6 +85,7 @@ class Holder:
         self.renewals += 1
 
 
+@pytest.mark.extended
 async def test_no_lease_ends_early_while_leaders_die_and_all_end_afterwards(
     make_cluster: Callable[..., Cluster],
 ) -> None:
@@ -135,6 +136,7 @@ async def test_no_lease_ends_early_while_leaders_die_and_all_end_afterwards(
     await cluster.same_state()
 
 
+@pytest.mark.extended
 async def test_ten_thousand_keys_end_at_one_version_and_those_written_since_stay(
     make_cluster: Callable[..., Cluster],
 ) -> None:

@@ -65,6 +65,7 @@ async def test_guide_works_on_a_node(make_cluster, reader, guide):
     follow(reader, text)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("guide", ON_A_DIRECTORY)
 def test_guide_works_on_a_directory(reader, guide):
     """No node runs."""
@@ -96,6 +97,7 @@ def test_what_stands_beside_the_calls_of_another_library_runs(library, guide):
         known["changes"].close()
 
 
+@pytest.mark.extended
 def test_documentation_builds_and_every_link_leads_somewhere():
     """`make docs` fails on a link to a page or a heading that does not exist. The navigation has every page."""
     built = subprocess.run(

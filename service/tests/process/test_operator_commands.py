@@ -199,6 +199,7 @@ def test_operator_saves_a_snapshot_and_restores_it_into_a_new_cluster(cluster: L
         until(lambda: kvorum("verify", "-e", ",".join(restored.endpoints)).returncode == 0, "the nodes differ")
 
 
+@pytest.mark.extended
 def test_operator_who_restores_on_every_node_is_told_that_these_are_several_clusters(
     cluster: LocalCluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -244,6 +245,7 @@ def restore_in_a_pod_beside(node: LocalNode, file: Path, monkeypatch: pytest.Mon
     assert not (file.parent / "pod").exists()
 
 
+@pytest.mark.extended
 def test_operator_who_starts_a_node_where_its_seat_is_not_reads_what_to_do(cluster: LocalCluster) -> None:
     """Another directory has taken its seat, or it has moved: the node is still a member, and must not be added."""
     endpoints = ",".join(cluster.endpoints)

@@ -6,6 +6,8 @@ import asyncio
 import threading
 from typing import TYPE_CHECKING, Any
 
+import pytest
+
 import kvorum
 from tests.support.harness import ask, newcomers, voters
 from tests.support.waiting import eventually
@@ -74,6 +76,7 @@ class Program:
         self._db.close()
 
 
+@pytest.mark.extended
 async def test_counters_are_exact_after_lost_leaders_a_pause_and_a_move(make_cluster: Callable[..., Cluster]) -> None:
     """Nothing is counted twice or lost, and no call fails; the program knows only addresses that are gone by then."""
     cluster = make_cluster()

@@ -64,6 +64,7 @@ def run(program, *arguments, **options):
     return ended.stdout
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("patch", PATCHES.values(), ids=PATCHES)
 def test_kvorum_is_imported_under_a_patch(patch, tmp_path):
     """Waits end, locks last, and dates are stored, also once the patch has ended."""

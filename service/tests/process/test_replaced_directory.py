@@ -73,6 +73,7 @@ def holds_only_yesterday(directory):
         db.set("written", "today")
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.parametrize("seed", range(12))
 def test_swap_at_a_random_moment_harms_neither_directory(directories, monkeypatch, seed):
     """Writes, flushes, compactions and new segments are under way. In some seeds the owner does not look in time."""

@@ -8,6 +8,8 @@ import json
 import random
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.harness import kvorum
 from tests.support.waiting import eventually
 from tests.support.wire import get_read_version, get_status, set_key, snapshot_get
@@ -39,6 +41,7 @@ def _store_mib(cluster: Cluster, number: int) -> float:
     return sum(file.stat().st_size for file in cluster.data_directory(number).rglob("*.sst")) / 2**20
 
 
+@pytest.mark.extended
 async def test_overwritten_versions_leave_the_disk_of_every_node(make_cluster: Callable[..., Cluster]) -> None:
     """Thirty versions of each key were written; little more than the newest is left, on leader and followers alike."""
     cluster = make_cluster(settings=SETTINGS)

@@ -389,6 +389,7 @@ async def test_transactions_are_strictly_serializable_while_leaders_die(make_clu
     await cluster.same_state()
 
 
+@pytest.mark.extended
 async def test_conflicts_that_nodes_miss_are_noticed(make_cluster: Callable[..., Cluster]) -> None:
     """The same clients on nodes with a seeded bug: the history has no serial order."""
     cluster = make_cluster()

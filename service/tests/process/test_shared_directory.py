@@ -43,6 +43,7 @@ def tell(process, statement):
     print(statement, file=process.stdin, flush=True)
 
 
+@pytest.mark.extended
 def test_four_workers_count_exactly_while_the_owner_is_killed_twenty_times(tmp_path):
     """The owner is a worker, killed between two of its own calls and during those of the others; a new one follows."""
     program = """

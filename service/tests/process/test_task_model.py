@@ -303,6 +303,7 @@ def test_tasks_do_what_their_model_says(tmp_path, seed):
     examine(tmp_path, seed, workers=2, rounds=2)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("bug", "finding"),
     [*zip(MODEL_BUGS[:2], ("bystander was charged", "effects are missing"), strict=True)],
@@ -331,6 +332,7 @@ FINDINGS = {
 }
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", MODEL_BUGS[2:], ids=lambda bug: bug.name)
 def test_model_notices_a_bug_where_features_meet(tmp_path, bug):
     """For the right reason."""

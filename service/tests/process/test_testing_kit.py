@@ -25,6 +25,7 @@ runpy.run_module("kvorum", run_name="__main__")
 """A node that leads for half a second before it raises the cluster version or promotes a learner."""
 
 
+@pytest.mark.extended
 @pytest.mark.fresh_interpreter
 def test_cluster_with_tls_is_asked_through_its_url_and_pages(tmp_path, monkeypatch):
     """The caller's settings do not reach a node, those given to it do; a killed leader comes back."""

@@ -192,6 +192,7 @@ async def test_certificate_says_who_a_client_is(make_cluster: Callable[..., Clus
             await shop.get("k")
 
 
+@pytest.mark.extended
 async def test_nodes_take_up_encryption_one_after_the_other(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -81,6 +81,7 @@ async def collect(watch: Watch, seen: list[Event]) -> None:
             seen.append((event.type, event.key, event.value))
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("watched", "writer_count", "pause_s", "step"),
     [
@@ -144,6 +145,7 @@ async def test_every_watcher_has_the_exact_history_of_its_ranges(
     assert everything == history
 
 
+@pytest.mark.extended
 async def test_watchers_that_do_not_read_cost_bounded_memory_and_disturb_nobody(
     make_cluster: Callable[..., Cluster],
 ) -> None:

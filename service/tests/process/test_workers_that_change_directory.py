@@ -25,6 +25,7 @@ PROGRAM = """
 """
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("method", "directory", "code"), [("fork", "build", 0), ("spawn", "build", 1), ("spawn", ".", 0)]
 )

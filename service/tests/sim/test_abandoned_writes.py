@@ -29,6 +29,7 @@ def test_writes_arrive_after_their_fence_and_are_excluded(algorithm):
     assert wanted == set()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FINDINGS)
 def test_bug_of_the_fence_is_noticed_by_the_check_that_is_meant(name):
     """Some short history shows the bug, and says what is wrong."""

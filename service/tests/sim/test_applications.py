@@ -69,6 +69,7 @@ def test_applications_of_a_seed_lose_nothing(seed: int) -> None:
     assert verdict.verdict in {"counted", "inconclusive"}, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS))
 def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned; such a kind brings the edge with it."""
@@ -88,6 +89,7 @@ def test_applications_meet_the_rare_states_of_their_retries() -> None:
     assert set() == rare
 
 
+@pytest.mark.extended
 @with_played
 def test_applications_same_seed_twice_gives_the_identical_run() -> None:
     """The client's jitter and names, its connections and the edge come from the seed alone."""
@@ -97,6 +99,7 @@ def test_applications_same_seed_twice_gives_the_identical_run() -> None:
     assert first.trace != other.trace
 
 
+@pytest.mark.extended
 def test_share_of_seeds_with_the_edge() -> None:
     """Every third seed has it, whatever else it draws, and so have those with programs, the cache or sick nodes."""
     drawn = [Scenario.drawn(seed) for seed in range(30)]
@@ -111,6 +114,7 @@ def test_share_of_seeds_with_the_edge() -> None:
     assert examine(3, ("crash",), edge=True, short=True).replay.endswith("3 --kind 'crash' --edge --short")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_planned_stops_fail_no_call_of_a_client(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Nodes are stopped and started again, ten times or more: nothing but conflicts is ever told to anybody."""
@@ -126,6 +130,7 @@ def test_planned_stops_fail_no_call_of_a_client(seed: int, monkeypatch: pytest.M
 # --- the judges have teeth -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 def test_client_that_gives_each_attempt_its_own_identity_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A write that is repeated under another number takes effect twice, and the counters show it."""
     attempt = calls.Caller._attempt
@@ -153,6 +158,7 @@ def test_client_that_calls_a_lost_write_not_done_is_noticed(monkeypatch: pytest.
     assert any(findings(range(4), ("torn reply", "client reset")))
 
 
+@pytest.mark.extended
 def test_edge_that_answers_before_the_write_is_applied_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """A success that no log entry stands for is seen in what others read, or in what is missing at the end."""
     write = edge._WatchedRouting.write

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from kvorum_sim.process import Process
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("kind", births.KINDS)
 @pytest.mark.parametrize("seed", [0, 1], ids=["three nodes", "five nodes"])

@@ -67,6 +67,7 @@ def test_slow_follower_syncs_in_groups_and_takes_over_from_a_paused_one():
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("kind", ["write", "read", "next version"])
 def test_clients_of_the_slow_follower_do_not_wait_for_reminders(kind):
     """Neither those that write or read, nor those that wait for the next change, as watches do."""

@@ -63,6 +63,7 @@ async def after_downtime(world, count):
     return [world.start(node_id) for node_id in world.node_ids]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, monkeypatch):
     """None shows one, and none lets an addition bring one back."""
@@ -113,6 +114,7 @@ def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(alg
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(6))
 def test_no_node_is_ready_before_that_if_one_runs_another_release(seed, monkeypatch):
     """It might show such keys. Followers learn it from their leader."""

@@ -102,6 +102,7 @@ def test_two_wiped_disks_found_no_cluster_beside_the_node_that_remembers(seed: i
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_newcomer_crashes_while_it_joins_and_the_leader_too(seed: int) -> None:
     """A learner that loses power in the middle of joining goes on where it was, under another leader."""
@@ -286,6 +287,7 @@ def test_node_that_lost_its_disk_is_taken_in_by_a_leader_outside_its_list(seed: 
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_empty_directory_that_was_short_of_space_when_it_got_its_seat_joins_later(seed: int) -> None:
     """Who the members are is told once; a node that heard nothing at that moment asks by its reports, and hears."""

@@ -128,12 +128,14 @@ def orders():
             yield pytest.param(start, order, name, id=name, marks=marks)
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.parametrize(("start", "order", "name"), list(orders()))
 def test_no_order_of_three_commands_costs_the_quorum(start, order, name) -> None:
     """The name seeds the gaps between the commands, and the time that each pod takes to start."""
     play(Kubernetes(random.Random(name).getrandbits(32), start), order)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_scale_down_that_is_taken_back_leaves_no_pod_waiting(seed) -> None:
@@ -141,7 +143,7 @@ def test_scale_down_that_is_taken_back_leaves_no_pod_waiting(seed) -> None:
     play(Kubernetes(seed, 5), [("rescale", 3), ("rescale", 5)])
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_no_run_of_commands_costs_the_quorum(seed) -> None:
     """Eight commands at random, so that sizes are also taken back halfway."""

@@ -40,6 +40,7 @@ def played(seed: int, kinds: tuple[str, ...]) -> Verdict:
     return examine(seed, kinds, short=True)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("kinds", MIXES, ids=" + ".join)
 @with_played
@@ -50,6 +51,7 @@ def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...])
     assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
+@pytest.mark.extended
 @with_played
 def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
     """A handful of seeds reaches each of them."""
@@ -63,6 +65,7 @@ def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
     assert [verdict.replay for verdict in verdicts if verdict.verdict == "failed"] == []
 
 
+@pytest.mark.extended
 @with_played
 def test_programs_same_seed_twice_gives_the_identical_run() -> None:
     """Locks, renewals and watches draw on nothing but the seed."""
@@ -74,6 +77,7 @@ def test_share_of_seeds_with_programs() -> None:
     assert sum(Scenario.drawn(seed).programs for seed in range(10 * PROGRAMS_EVERY)) == 10
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FINDINGS)
 def test_bug_of_locks_or_time_is_noticed_by_the_check_that_is_meant(name: str) -> None:
     """Some short history shows the bug, and says what is wrong."""

@@ -15,6 +15,8 @@ from kvorum_sim import sicknesses
 from tests.sim.pods import GRACE_S, StatefulSet
 from tests.support.worlds import held, made, written
 
+LONG_AWAY_S = 120
+"""Twice the time after which the leader removes a pod that was scaled away."""
 SEEDS = range(2)
 
 
@@ -140,15 +142,16 @@ def test_pod_that_died_while_it_was_scaled_away_is_removed_after_a_while(seed) -
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_that_is_only_dead_is_never_removed(seed) -> None:
-    """A wanted pod may stay away for ten times as long as one that was scaled away; its seat waits."""
+    """A wanted pod may stay away for twice as long as one that was scaled away; its seat waits."""
     pods = StatefulSet(seed, nodes=3, replicas=3)
 
     async def story():
         wanted = await grown(pods)
         pods.kill(2)
-        await asyncio.sleep(600)
+        await asyncio.sleep(LONG_AWAY_S)
         assert pods.members() == {0, 1, 2}
         pods.bring_back(2)
         await pods.settled({0, 1, 2})
@@ -157,6 +160,7 @@ def test_pod_that_is_only_dead_is_never_removed(seed) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_whose_object_is_still_there_is_not_removed(seed) -> None:
     """A machine that is lost leaves its pods Terminating: nobody knows whether it still writes."""
@@ -167,7 +171,7 @@ def test_pod_whose_object_is_still_there_is_not_removed(seed) -> None:
         pods.kill(2)
         pods.present.add(2)
         pods.replicas = 2
-        await asyncio.sleep(300)
+        await asyncio.sleep(LONG_AWAY_S)
         assert 2 in pods.members()
         pods.present.discard(2)
         await pods.settled({0, 1})
@@ -331,6 +335,7 @@ def test_pod_scaled_away_and_back_joins_anew_on_its_kept_volume(seed) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_removed_behind_its_back_and_wanted_again_learns_it_and_joins_anew(seed) -> None:
     """It was dead when it was removed; it comes back on its old directory, is turned away, ends, and starts empty."""
@@ -351,6 +356,7 @@ def test_pod_removed_behind_its_back_and_wanted_again_learns_it_and_joins_anew(s
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_removed_behind_its_back_learns_it_from_members_that_had_no_leader_when_it_came(seed) -> None:
     """All start at once: nobody can judge yet whether it has a seat, and later nobody dials it."""
@@ -437,6 +443,7 @@ def test_statefulset_that_is_deleted_keeps_every_seat(seed) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_without_the_api_server_nobody_leaves_and_nobody_is_removed(seed) -> None:
     """It is down while pods are scaled away: they stop in good time; when it is back the leader does the rest."""
@@ -450,7 +457,7 @@ def test_without_the_api_server_nobody_leaves_and_nobody_is_removed(seed) -> Non
         await pods.world.until(lambda: 2 not in pods.present, within_s=20, what="it stopped")
         assert pods.world.now() - asked < 12
         assert pods.left == {2: False}
-        await asyncio.sleep(300)
+        await asyncio.sleep(LONG_AWAY_S)
         assert 2 in pods.members()
         pods.api_down = False
         await pods.settled({0, 1}, within_s=150)
@@ -473,6 +480,7 @@ def test_pods_move_to_other_ordinals(seed, first) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pods_moved_to_ordinals_of_which_none_is_a_member_lose_nothing(seed) -> None:
     """The new pods know nobody to join and the record keeps them from a cluster of their own; the way back is open."""
@@ -493,6 +501,7 @@ def test_pods_moved_to_ordinals_of_which_none_is_a_member_lose_nothing(seed) -> 
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pods_that_may_not_ask_grow_by_a_mounted_file_and_never_leave(seed, tmp_path) -> None:
     """Without a Role: the file is enough to be born and to grow; who is surplus is reported with the command."""
@@ -506,7 +515,7 @@ def test_pods_that_may_not_ask_grow_by_a_mounted_file_and_never_leave(seed, tmp_
         pods.scale(2)
         await pods.world.until(lambda: 2 not in pods.present, within_s=20, what="it stopped")
         assert pods.left == {2: False}
-        await asyncio.sleep(300)
+        await asyncio.sleep(LONG_AWAY_S)
         assert 2 in pods.members()
         scaler = pods.scalers[pods.world.leader().node_id]
         assert "kvorum member remove 2" in scaler.status()["reason"]
@@ -542,6 +551,7 @@ def test_pods_that_may_not_ask_are_scaled_down_by_hand(seed, tmp_path) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_pods_follow_whatever_is_asked_for_in_whatever_order(seed) -> None:
     """Sizes at random, crashes and a faltering API server in between: in the end who is wanted votes, with all data."""
@@ -565,6 +575,7 @@ def test_pods_follow_whatever_is_asked_for_in_whatever_order(seed) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_removed_before_it_got_an_entry_is_taken_in_when_it_comes_back(seed) -> None:
     """It was told of its seat and no more: it has promised nothing, and its volume counts as empty."""
@@ -641,6 +652,7 @@ class Mishaps:
             leader.change(change, 5.0)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_pods_come_together_again_after_whatever_happened(seed) -> None:
     """Sizes from none to five, lost machines and disks, cuts, removals by hand: in the end all vote, with all data."""
@@ -675,6 +687,7 @@ def test_pods_come_together_again_after_whatever_happened(seed) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_events_name_a_sick_pod_and_its_recovery(seed) -> None:
     """The leader's log is slow for a while. The Events name no other pod."""

@@ -25,12 +25,12 @@ PROBLEM_FREE = ("counted", "inconclusive")
 MIXED = (
     ("raft", 10_001),
     ("raft", 10_002),
+    ("paxos", 10_020),
+    ("paxos", 10_021),
     ("raft", 10_006),
     ("raft", 10_007),
     ("raft", 10_008),
     ("raft", 10_010),
-    ("paxos", 10_020),
-    ("paxos", 10_021),
     ("paxos", 10_010),
     ("paxos", 10_007),
 )
@@ -52,6 +52,7 @@ with_played = pytest.mark.xdist_group("played scenarios")
 
 
 @pytest.mark.essential(cases=2)
+@pytest.mark.extended(after=4)
 @pytest.mark.parametrize(("algorithm", "seed"), MIXED)
 @with_played
 def test_scenario_of_a_seed_breaks_no_invariant(algorithm: str, seed: int) -> None:
@@ -72,6 +73,7 @@ def test_chosen_seeds_have_each_part_of_a_composition(algorithm: str) -> None:
     assert [Scenario.drawn(seed).nodes for seed in (THREE_NODES, FIVE_NODES)] == [3, 5]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", sorted(nemesis.KINDS))
 def test_every_kind_of_fault_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned: the history counts, so the fault was really there."""
@@ -83,6 +85,7 @@ def test_every_kind_of_fault_takes_effect_and_breaks_nothing(kind: str) -> None:
     assert verdict.checks > 1_000
 
 
+@pytest.mark.extended
 @with_played
 def test_scenario_same_seed_twice_gives_the_identical_run() -> None:
     """Equal seeds give equal traces to the last step; another seed gives another."""
@@ -114,6 +117,7 @@ def test_disk_that_lies_is_noticed_by_what_leaves(monkeypatch: pytest.MonkeyPatc
     assert any("before its ticket is durable" in reason for reason in findings(range(3), ("crash",)))
 
 
+@pytest.mark.extended
 def test_executor_that_forgets_a_key_is_noticed_by_the_reference(monkeypatch: pytest.MonkeyPatch) -> None:
     """A state machine that is wrong on all nodes alike is seen, because the reference replays the log itself."""
     get = _WatchedExecutor.get

@@ -123,6 +123,7 @@ def test_bug_is_caught_by_a_story_in_a_process_of_its_own() -> None:
     assert look(catch.work) is None
 
 
+@pytest.mark.extended
 def test_bug_is_caught_by_a_test_that_it_names() -> None:
     """The campaign runs test files in a process that has imported the product before; this must be no error there."""
     done = campaign("node that voted counts as empty", "--no-raftos")
@@ -144,6 +145,7 @@ def test_summary_and_page_name_survivors_with_their_reason() -> None:
     assert without_places(f"{ROOT}/service/x.py") == "service/x.py"
 
 
+@pytest.mark.extended
 def test_raftos_that_cannot_be_installed_is_said_and_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without a package index there is no trial: the reason is printed, and it counts as a problem."""
     monkeypatch.setenv("PIP_NO_INDEX", "1")

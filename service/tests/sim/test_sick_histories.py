@@ -24,6 +24,7 @@ def assert_clean(seed, kind, algorithm):
     assert verdict.faults == {kind: 1}
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize(("algorithm", "seed"), [("raft", FIVE_NODES), ("paxos", THREE_NODES)])
 @pytest.mark.parametrize("kind", sick_nodes.KINDS)
 def test_every_episode_keeps_its_limits(kind, algorithm, seed):
@@ -31,6 +32,7 @@ def test_every_episode_keeps_its_limits(kind, algorithm, seed):
     assert_clean(seed, kind, algorithm)
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("sickness", sicknesses.ALL)
 def test_leadership_and_calls_leave_a_leader_with_any_sickness(sickness, monkeypatch):
@@ -48,6 +50,7 @@ def test_share_of_seeds_with_sick_nodes():
     assert [Scenario.drawn(seed).nodes for seed in (THREE_NODES, FIVE_NODES)] == [3, 5]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FINDINGS)
 def test_bug_of_sick_nodes_is_noticed_by_the_check_that_is_meant(name):
     """Some history shows the bug, and says what is wrong."""

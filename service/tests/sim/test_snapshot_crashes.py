@@ -75,6 +75,7 @@ def installed(process: Process | None) -> int:
     return process.consensus.snapshots.installed_total if process and process.consensus.snapshots else 0
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(700, 708))
 def test_follower_behind_the_log_installs_a_snapshot_and_goes_on(seed: int) -> None:
@@ -93,6 +94,7 @@ def test_follower_behind_the_log_installs_a_snapshot_and_goes_on(seed: int) -> N
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(710, 713))
 def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Although many times the bound of the log is written during its transfer, and while it catches up."""
@@ -114,6 +116,7 @@ def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypa
     world.run(story())
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(800, 816))
 def test_follower_dying_at_any_moment_of_an_install_finds_the_old_state_or_the_new(seed: int) -> None:
@@ -146,6 +149,7 @@ def test_follower_dying_at_any_moment_of_an_install_finds_the_old_state_or_the_n
     world.run(story())
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize("seed", range(900, 908))
 def test_leader_dying_while_it_sends_a_snapshot_leaves_the_others_to_go_on(seed: int) -> None:
     """The next leader makes a snapshot of its own; nobody waits for the dead one."""
@@ -171,6 +175,7 @@ def test_leader_dying_while_it_sends_a_snapshot_leaves_the_others_to_go_on(seed:
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(1000, 1004))
 def test_stream_that_breaks_is_gone_on_with_where_it_broke(seed: int) -> None:
     """What has arrived is not sent again: the second connection carries the rest of the same snapshot."""

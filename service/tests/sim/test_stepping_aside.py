@@ -46,6 +46,7 @@ def led_by(world, nodes):
     return world.leader() is not None and world.leader().node_id in nodes
 
 
+@pytest.mark.extended(after=2)
 @algorithms
 @pytest.mark.parametrize(("sickness", "word"), [("hung log", "disk"), ("full disk", "full")])
 def test_leader_whose_disk_takes_nothing_hands_over_and_tells_its_peers(algorithm, sickness, word):
@@ -159,6 +160,7 @@ def test_node_whose_links_come_up_late_is_not_sick(seed):
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @algorithms
 @pytest.mark.parametrize("restarted", [1, 2])
 def test_restart_among_equally_slow_disks_makes_nobody_sick(algorithm, restarted):

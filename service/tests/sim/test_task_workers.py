@@ -142,6 +142,7 @@ def violation(seed: int, aim: Aim, kind: type[TaskWorkers] = TaskWorkers) -> str
     return ""
 
 
+@pytest.mark.extended
 def test_tasks_keep_their_promises_and_a_seed_decides_the_history():
     """See the verdict for the replay command."""
     verdict, again = (examine(0, ("killed worker", "downtime", "torn reply"), short=True) for _ in range(2))
@@ -149,6 +150,7 @@ def test_tasks_keep_their_promises_and_a_seed_decides_the_history():
     assert verdict.trace == again.trace
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_bug_of_tasks_is_noticed(bug):
     """A history that is aimed at the bug shows it, and says what is wrong. Without the bug it is clean."""
@@ -160,6 +162,7 @@ def test_bug_of_tasks_is_noticed(bug):
     assert violation(seed, aim) == ""
 
 
+@pytest.mark.extended
 def test_each_change_gets_a_run_with_rerun_and_not_with_a_key_alone(monkeypatch):
     """While workers are struck, and jobs fail and are cancelled."""
     aim = Aim("got no run", Odds(tasks=("free",), batches=(1,), groups=Groups(pauses_s=(3,))), strikes=3)

@@ -18,6 +18,7 @@ FINDINGS = {
 """Each with the seed to try first; `make teeth` tries all."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", FINDINGS)
 def test_bug_of_a_queue_or_a_schedule_is_noticed(name: str) -> None:
     """Some short history shows the bug, and says what is wrong."""

@@ -266,6 +266,7 @@ def limited(name):
 """
 
 
+@pytest.mark.extended
 def test_a_worker_and_get_wait_through_an_outage(url, cluster, make_site):
     """The leader dies and a follower freezes, beyond the URL's timeout and the soft time limit of a chord's part."""
     settings = {"result_backend_always_retry": False, "result_backend_max_retries": 0}

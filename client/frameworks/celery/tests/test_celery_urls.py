@@ -195,6 +195,7 @@ def test_url_of_the_chart_works_and_shows_no_token(closed, make_site, tmp_path):
     assert token not in told + worker.text
 
 
+@pytest.mark.extended
 def test_worker_takes_no_task_until_the_result_back_end_accepts_its_login(closed, url, make_site, tmp_path):
     """The broker accepts it from the start."""
     results, token = closed
@@ -226,6 +227,7 @@ def test_several_hosts_with_ports_work_in_the_settings_of_django(node, make_site
         assert (db / "several" / _urls.SUBSPACE).count()
 
 
+@pytest.mark.extended
 def test_directory_is_shared_by_a_web_process_and_a_prefork_worker(make_site):
     """The URL is relative, and a task changes its working directory. A message waits in it while nothing runs."""
     site = make_site("kvorum+file://./data?timeout=60", "@app.task\ndef wander():\n    os.chdir('elsewhere')\n")

@@ -158,6 +158,7 @@ def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
     site.until(lambda: "c" in site.notes("begin"))
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
 def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site, pool):
     """It stands still beyond its lease, until they are due."""
@@ -277,6 +278,7 @@ def test_an_outage_is_a_pause(own_node, make_site):
     assert "Connection to broker lost" not in first.text
 
 
+@pytest.mark.extended
 def test_a_cold_shutdown_ends_the_wait_for_acks(own_node, make_site):
     """In an outage."""
     sooner = "from kvorum_client.celery import _pump\n_pump.CLOSE_S = 0.1\n"

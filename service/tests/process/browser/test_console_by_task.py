@@ -2,6 +2,7 @@
 
 import time
 
+import pytest
 from playwright.sync_api import expect
 
 import kvorum
@@ -10,6 +11,7 @@ from kvorum_client.tasks.eager import EagerWorker
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 
 
+@pytest.mark.extended
 def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
     """A task is found behind more jobs than one request reads; names and errors stay text."""
     app, calls = kvorum.Tasks(root / "by-task"), iter(range(1, 9))

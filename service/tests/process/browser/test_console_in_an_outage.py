@@ -1,10 +1,12 @@
 """The console while nodes are killed and come back."""
 
+import pytest
 from playwright.sync_api import expect
 
 from tests.support.starving import starved
 
 
+@pytest.mark.extended
 def test_console_names_a_sick_node_and_links_its_runbook(open_tab, nodes):
     """The banner goes when the node has recovered."""
     leader = nodes.leader()

@@ -23,6 +23,7 @@ def dead_letter(db, name, value, error):
     return queue
 
 
+@pytest.mark.extended
 def test_login_lasts_for_the_tab_until_logout(visitor, root, open_tab):
     """A closed cluster shows its state to anybody, and keys after a token that it knows, in that tab alone."""
     (root / "private").set("plan", 1)
@@ -147,6 +148,7 @@ def test_an_edit_needs_the_switch_and_can_be_put_back(ops, root, logs):
     expect(ops.page.get_by_role("switch")).not_to_be_checked()
 
 
+@pytest.mark.extended
 def test_a_draft_outlasts_other_views_but_not_the_login(ops, root):
     """The browser asks before a reload drops it, and the next user of the tab does not get it."""
     (root / "shop").set("note", "old")
@@ -172,6 +174,7 @@ def test_a_draft_outlasts_other_views_but_not_the_login(ops, root):
     assert (root / "shop").get("note") == "new"
 
 
+@pytest.mark.extended
 def test_a_change_by_somebody_else_is_not_overwritten_unseen(ops, root):
     """A save and a delete are refused; the editor keeps the draft, shows their value, and saves when asked again."""
     db = root / "contested"
@@ -230,6 +233,7 @@ def test_keys_are_created_and_deleted(ops, root):
     assert dict(db.items()) == {"older": 1}
 
 
+@pytest.mark.extended
 def test_an_edit_needs_no_mouse(visitor, root):
     """From the login to the save by Tab, Enter and Space; the focus outlasts a redraw, and returns from the editor."""
     page, db = visitor.page, root / "typed"
@@ -326,6 +330,7 @@ def test_dead_letters_are_retried_and_discarded(ops, root):
     queue.close()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("user", ["shop", "reader"])
 def test_a_user_gets_what_the_grants_allow(visitor, root, user):
     """Only their subspace is listed; another one's address is refused, as are the leases, and a reader's save."""
@@ -354,6 +359,7 @@ def test_a_user_gets_what_the_grants_allow(visitor, root, user):
         visitor.inspect("denied")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("name", [MARKUP, LONG], ids=["markup", "long"])
 def test_odd_names_and_values_stay_text_within_the_window(ops, root, name, monkeypatch):
     """As subspace, key, value, search, lock, holder, queue, job and error, in every view and dialog that shows them."""

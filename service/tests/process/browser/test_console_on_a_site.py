@@ -6,6 +6,7 @@ import re
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
+import pytest
 from playwright.sync_api import expect
 
 import kvorum
@@ -40,6 +41,7 @@ def test_sessions_are_hidden_and_the_cache_is_legible(ops, root):
     ops.inspect("cached")
 
 
+@pytest.mark.extended
 def test_history_and_the_leader_have_times(ops, root):
     """The history also says how long it keeps a value."""
     root.set("setting", 1)
@@ -54,6 +56,7 @@ def test_history_and_the_leader_have_times(ops, root):
     ops.inspect("elected")
 
 
+@pytest.mark.extended
 def test_a_long_task_name_breaks_between_words(ops, root):
     """Each of its words stands in one line."""
     app = kvorum.Tasks(root / "names")

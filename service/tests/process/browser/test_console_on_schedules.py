@@ -3,10 +3,12 @@
 from playwright.sync_api import expect
 
 import kvorum
+import pytest
 
 MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 
 
+@pytest.mark.extended
 def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
     """Stored and declared schedules alike; the view is accessible and fits, and names stay text."""
     app = kvorum.Tasks(root / "reports")

@@ -4,6 +4,7 @@ import re
 import sys
 import uuid
 
+import pytest
 from playwright.sync_api import expect
 
 import kvorum
@@ -13,6 +14,7 @@ from kvorum_client.tasks.eager import EagerWorker
 ORDER = uuid.UUID(int=7)
 
 
+@pytest.mark.extended
 def test_jobs_and_keys_read_as_the_program_has_them(open_tab, tmp_path):
     """An edit stores CBOR, and is refused where it would change a type."""
     url = f"file:{tmp_path}/data?values=cbor&timeout=60"

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import sysconfig
 
+import pytest
 from playwright.sync_api import expect
 
 import kvorum
@@ -62,6 +63,7 @@ def test_another_site_can_neither_read_nor_write_nor_frame(open_tab, browser, tm
         tab.page.close()
 
 
+@pytest.mark.extended
 def test_installed_wheel_shows_a_file_database(open_tab, pytestconfig, tmp_path):
     """The wheel has every file of the page, and the runbooks that the source only links; PATH has no Node.js."""
     source, installed = tmp_path / "source", tmp_path / "installed"

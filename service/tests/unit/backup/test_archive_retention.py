@@ -28,6 +28,7 @@ def indexes(path):
     return [each.index for each in history(path).backups]
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_every_moment_of_the_age_stays_restorable_and_little_else(tmp_path, monkeypatch, seed):

@@ -21,6 +21,7 @@ def operator(monkeypatch):
     return Operator(0, monkeypatch)
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.slow
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", SEEDS)
@@ -73,7 +74,7 @@ def prefix_has_no_highest_version(monkeypatch):
     monkeypatch.setattr(Catalogue, "highest_version", 0)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("bug", "said"),
     [

@@ -175,6 +175,7 @@ def longest_waits(role, sickness, addresses, seed=1):
     return simulate(story, role, addresses, seed)
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.slow
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize(

@@ -69,6 +69,7 @@ def play(programs, capacity=CAPACITY):
     return World(1, nodes=1).run(run())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "recovery_s"), [(1, 4), (10, 4), (100, 4), (1000, 10)])
 def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, recovery_s):

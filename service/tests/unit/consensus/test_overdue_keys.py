@@ -179,6 +179,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("count", [600, 1200])

@@ -16,7 +16,7 @@ async def add_one(tr):
     tr.set("n", await tr.get("n", 0) + 1)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
     """Afterwards a program that is left alone soon stops resting."""

@@ -138,7 +138,7 @@ def is_new(frame, struck):
     return len(struck) > before
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_call_inside_a_call_ends_with_its_own_answer(db):
     """So does the interrupted one, and each inner write counts once."""
     start, answers, struck = db.increment("inner"), [], {}
@@ -178,6 +178,7 @@ def raise_at_new_line(call, struck):
     return next(iter(places), None)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     """No lock stays taken either."""

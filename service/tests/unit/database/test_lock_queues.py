@@ -91,6 +91,7 @@ async def test_returned_permit_wakes_few_of_many_waiters(site, monkeypatch):
     await line.leave(line.tasks[:30])
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("permits", "silent"), [(1, 0), (3, 0), (10, 0), (10, 0.5), (10, 0.9)])
 @simulated

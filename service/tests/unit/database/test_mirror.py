@@ -84,6 +84,7 @@ async def stored_at(db, version):
     return [(db.space.unpack(key), db.codec.decode(value)) for key, value in pairs]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @simulated

@@ -159,6 +159,7 @@ def set_trouble(site, trouble, *, on):
         site.cut("program", "cut" if on else "heal")
 
 
+@pytest.mark.extended(after=8)
 @pytest.mark.slow
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("trouble", ["start", "later", "quota"])

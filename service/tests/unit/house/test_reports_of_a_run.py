@@ -84,7 +84,7 @@ def test_skip_for_another_reason_fails(project, monkeypatch, allowed, outcomes):
     project.runpytest(f"--allowed-skips={allowed}", "--continue-on-collection-errors").assert_outcomes(**outcomes)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_run_ends_with_each_missing_tool_and_its_cost(project, monkeypatch):
     """Over all processes. A tool that is there is not named."""
     monkeypatch.setenv("PATH", str(project.path))
@@ -101,7 +101,7 @@ def test_run_ends_with_each_missing_tool_and_its_cost(project, monkeypatch):
     ]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("package", "cause"),
     [pytest.param("thrift", "ECONNREFUSED", marks=pytest.mark.needs("npm")), ("setuptools", "Connection refused")],
@@ -123,7 +123,7 @@ def test_package_that_cannot_be_fetched_costs_one_line(project, monkeypatch, pac
     assert re.search(f"2 tests need the package {package}, .* could not fetch .*{cause}", str(done.stdout))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_printed_command_repeats_a_failure(project, monkeypatch):
     """Alone and from another shell, the test draws the same number and gets the same clock."""
     project.makepyfile(FAILING)

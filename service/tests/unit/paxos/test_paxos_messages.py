@@ -157,6 +157,7 @@ forged = st.one_of(
 )
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("role", ["leader", "follower", "candidate", "learner of values"])
 @given(arrivals=st.lists(st.tuples(st.integers(0, 3), forged), min_size=1, max_size=6))

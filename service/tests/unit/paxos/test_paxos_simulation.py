@@ -9,6 +9,7 @@ from kvorum_sim.cores.simulation import Simulation
 SEEDS = 6
 
 
+@pytest.mark.extended(after=6)
 @pytest.mark.essential(cases=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("churn", [False, True], ids=["faults", "churn"])

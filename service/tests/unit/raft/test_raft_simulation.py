@@ -9,6 +9,7 @@ from kvorum_sim.cores.simulation import Simulation
 SEEDS = 120
 
 
+@pytest.mark.extended(after=10)
 @pytest.mark.essential(cases=5)
 @pytest.mark.slow
 @pytest.mark.parametrize("voters", [3, 5])
@@ -24,6 +25,7 @@ def test_cores_under_faults_keep_every_invariant_and_recover(block: int, voters:
             raise
 
 
+@pytest.mark.extended(after=10)
 @pytest.mark.essential(cases=5)
 @pytest.mark.slow
 @pytest.mark.parametrize("voters", [1, 3, 5])

@@ -225,6 +225,7 @@ def lower_bounds(monkeypatch, chance):
         monkeypatch.setattr(module, name, chance.choice(values))
 
 
+@pytest.mark.extended(after=6)
 @pytest.mark.slow
 @pytest.mark.essential(cases=3)
 @pytest.mark.parametrize("seed", range(24))

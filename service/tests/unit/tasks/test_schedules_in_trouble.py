@@ -15,6 +15,7 @@ clock = programs.clock
 START = "2030-01-01T00:00:01+00:00"
 
 
+@pytest.mark.extended(after=10)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_no_clock_repeats_a_due_time_and_the_right_one_misses_none(seed):
@@ -63,6 +64,7 @@ async def test_schedules_go_on_when_their_workers_clock_is_right_again(site, clo
     assert (sorted(program.begun), caplog.text.count("whose clock was ahead")) == (sorted("abcd" * 2), 2)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("fails", [False, True])
 @simulated

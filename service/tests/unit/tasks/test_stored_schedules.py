@@ -40,6 +40,7 @@ async def fill(program, names, **when):
     await program.db.run(put)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("when", [{"every": 10}, {"cron": "*/10 * * * * *", "timezone": ZoneInfo("Europe/Oslo")}])
 @simulated

@@ -21,6 +21,7 @@ async def crew_of(site, count, roster="blocking", **options):
     return sorted(workers, key=lambda each: each.engine._crew.idle.get(roster, each.engine._crew.chores).own)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("delay", "slots", "most"), [(0, 2, 20), (0.1, 2, 30), (0, 1, 40)])
 @simulated

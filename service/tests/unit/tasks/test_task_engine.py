@@ -367,7 +367,7 @@ async def test_many_jobs_at_their_limit_are_passed_quickly(site):
     assert await other.aresult(2) == "other"
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_job_that_outlasts_the_history_causes_no_warning(site, caplog):
     """The worker had no free slot meanwhile, and so did not follow the queue."""
@@ -496,6 +496,7 @@ def count_calls(program):
     return counts
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("crowd", ["empty queues", "full queues", "paused queues", "limits", "unknown tasks"])
 @simulated

@@ -72,7 +72,7 @@ async def test_task_enqueues_its_own_follower(site):
     assert commits[job.id, "done"] == commits[last.id, "waiting"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_thousand_predecessors_on_busy_workers(site):
     """The follower comes while they end, and few tasks with ``tr`` run twice. Nothing of the join is left."""

@@ -151,6 +151,7 @@ async def test_schedule_goes_on_after_its_task_has_moved(site):
     assert new.begun == ["old", "new", "new"]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("changed", "runs"),
@@ -217,6 +218,7 @@ async def test_schedule_that_keeps_being_skipped_is_late(site, clock, caplog):
     assert (await schedule_of(program)).next_at > clock()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("operator_pauses", [False, True])
 @simulated

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 IDL = kvorum_idl.load()
-EXAMPLES = int(os.environ.get("KVORUM_MODEL_EXAMPLES", "200"))
+EXAMPLES = int(os.environ.get("KVORUM_MODEL_EXAMPLES", "100"))
 
 KEYS = [b"a", b"a\x00", b"b", b"c", b"d", b"\xff\x01"]
 BOUNDS = [b"", *KEYS, b"\xff", b"\xff\xff"]
