@@ -100,14 +100,14 @@ BUGS: Final = (
         "cache: set is done again by the next leader",
         0,
         "A set whose reply was lost with its leader stores a value that others have read and deleted.",
-        (Edit(f"{_CALLS}._in_the_epoch", (("not in _REMOVALS", "in _COUNTED_ONCE"),)),),
+        (Edit("kvorum_client._calls.cache:_is_in_doubt", (("not in _REMOVALS", "in _COUNTED_ONCE"),)),),
         kinds=("reply lost with its leader",),
     ),
     Bug(
         "cache: increment is done again by the next leader",
         0,
         "An increment whose reply was lost with its leader counts under both leaders.",
-        (Edit(f"{_CALLS}._in_the_epoch", (("not in _REMOVALS", 'in ("SET", "ADD")'),)),),
+        (Edit("kvorum_client._calls.cache:_is_in_doubt", (("not in _REMOVALS", 'in ("SET", "ADD")'),)),),
         kinds=("reply lost with its leader",),
     ),
     Bug(

@@ -593,7 +593,7 @@ def test_no_key_is_left_for_ever(connect, url):
 
 
 def test_a_full_store_refuses_clearly_and_can_be_purged(own_node):
-    """What it has stays until then. Claims are refused once the reserve is used up too."""
+    """What it has stays until then. Claims go on when sessions have used up their part of the reserve."""
     [node] = own_node.nodes
     with Connection(f"{own_node.url}/app?timeout=60") as connection:
         send(connection, "q", "a", "b")
@@ -605,7 +605,6 @@ def test_a_full_store_refuses_clearly_and_can_be_purged(own_node):
         url = f"{own_node.url}?values=bytes&timeout=60"
         with kvorum.connect(url) as db, Reserved("sessions"), pytest.raises(kvorum.QuotaExceededError):
             until(lambda: not db.set_if_absent(os.urandom(8), os.urandom(300_000)), "the end of the reserve")
-        with pytest.raises(OperationalError, match="reached its quota"):
-            take(connection)
         assert counts(connection) == (2, 0, 0)
-        assert (connection.default_channel.queue_purge("q"), counts(connection)) == (2, (0, 0, 0))
+        assert take(connection).payload == "a"
+        assert (connection.default_channel.queue_purge("q"), counts(connection)) == (1, (0, 1, 0))

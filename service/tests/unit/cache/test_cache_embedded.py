@@ -8,6 +8,13 @@ from freezegun import freeze_time
 import kvorum
 from kvorum_client.backends.cache import Cache
 
+pytestmark = pytest.mark.slow
+
+
+def frozen(days):
+    """Other tests may have imported `kubernetes`, whose lazy modules fail when freezegun searches them for clocks."""
+    return freeze_time(timedelta(days=days), ignore=["kubernetes"])
+
 
 @pytest.fixture
 def cache():
@@ -21,7 +28,7 @@ def cache():
 
 def test_clock_that_was_behind_ends_with_its_patch(cache):
     """For reads and for writes."""
-    with freeze_time(timedelta(days=-1)):
+    with frozen(days=-1):
         cache.set("yesterday", "page", ttl=60)
         assert cache.get("yesterday") == "page"
     assert cache.get("yesterday") is None
@@ -35,7 +42,7 @@ def test_clock_that_was_ahead_has_ended_only_what_the_test_has_read(cache):
     """As in Django's LocMemCache."""
     cache.set("read", "page", ttl=600)
     cache.set("unread", "page", ttl=600)
-    with freeze_time(timedelta(days=1)):
+    with frozen(days=1):
         assert cache.get("read") is None
 
     assert (cache.get("unread"), cache.get("read")) == ("page", None)
