@@ -84,7 +84,7 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 	@$(BIN)/coverage combine --quiet
 	@echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"
 
-release-check: ## run CI and the checks that are too long for CI; PARTS=--list
+release-check: ## run CI and the checks that are too long for CI; PARTS=--status
 	@.ci/release $(PARTS)
 
 ##@ Tests with other libraries, languages and releases
@@ -187,7 +187,7 @@ oldest-celery: ## the same for the tests of make celery
 
 oldest-rest: ## the same for the back ends, Celery's own tests, real clusters and the other quick tests
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
-	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=long $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
+	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=not-short $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
 	@$(MAKE) --no-print-directory celery-suite CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing

@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [frameworks, django, celery, check, languages, test, rest, newest, oldest, extended]
+        part: [frameworks, django, celery, check, test, rest, newest, oldest, extended, languages]
     steps:
       - uses: actions/checkout@v7
         with:

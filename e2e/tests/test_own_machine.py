@@ -257,7 +257,7 @@ def test_image_goes_to_the_cluster_of_the_current_context(programs, monkeypatch)
 @pytest.mark.parametrize(("found", "used"), [("v3.12.0", "v4.2.0"), ("v4.2.1", "v4.2.0"), ("v4.2.10", "v4.2.10")])
 def test_ci_uses_a_fitting_helm(found, used, programs):
     """It installs one, once, if the machine's doesn't fit; and the machine's Python stays the first."""
-    programs.add("actionlint", "weed", "python3.14", "python3")
+    programs.add("actionlint", "weed", "uv", "python3.14", "python3")
     programs.add("helm", does=f"echo {found}+g1")
     programs.add("conda/helm", "conda/python3", does="echo v4.2.0+g1")
     programs.add("micromamba", does="mkdir -p build/tools/bin; cp conda/* build/tools/bin")

@@ -117,9 +117,17 @@ def test_each_release_has_new_seeds_and_changed_consensus_gets_more(checkout):
     assert checkout.simulated()[0] == first + 100_000
 
 
-def test_scenarios_fail_without_a_cluster(checkout):
-    """A part that did not run has not passed."""
-    assert checkout.check("kubernetes", KUBECONFIG="") == (1, ["kubernetes"])
+def test_check_does_not_begin_without_a_cluster(checkout):
+    """Otherwise that part would fail after hours, and stay failed for the commit."""
+    assert checkout.check(KUBECONFIG="") == (2, [])
+    assert checkout.check("crash", KUBECONFIG="") == (0, ["crash"])
+
+
+def test_callers_options_narrow_no_part(checkout):
+    """Neither those of the environment nor those of `make release-check`."""
+    done = checkout.run(".ci/release", "paxos", SIM_SEEDS="1", MAKEFLAGS="SIM_SEEDS=2")
+
+    assert re.search(r": sim \d+\n", done.stdout)
 
 
 def test_variable_names_the_tool_that_starts_a_cluster(checkout):

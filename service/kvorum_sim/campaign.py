@@ -154,7 +154,9 @@ class Campaign:
         for problem in self.problems():
             _say(f"PROBLEM: {problem}")
         histories, outcomes = sums["histories"], sums["outcomes"]
-        unreached = len(missing(sums["probes"], OF_CACHE if self.cache else PROBES))
+        unreached = missing(sums["probes"], OF_CACHE if self.cache else PROBES)
+        if unreached:
+            _say("not reached: " + ", ".join(unreached))
         _say(
             f"sim of {self.algorithm}: {histories['counted']} histories counted "
             f"({sums['edge_histories']} through kvorum_client), "
@@ -162,7 +164,7 @@ class Campaign:
             f"operations {outcomes['ok']} ok, {outcomes['failed']} failed, "
             f"{outcomes['unknown']} unknown; {sum(sums['faults'].values())} faults of {len(sums['faults'])} kinds in "
             f"{kinds} compositions; {sums['checks']} events checked; {self.repeated} seeds run twice, "
-            f"{len(self.differing)} differ; {unreached} probes not reached; {self.minutes:.1f} minutes"
+            f"{len(self.differing)} differ; {len(unreached)} probes not reached; {self.minutes:.1f} minutes"
         )
 
 

@@ -49,6 +49,8 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, object, object
     cpu_before, began = cpu_seconds(os.getpid()), time.monotonic()
     outcome = yield
     cpu, elapsed = cpu_seconds(os.getpid()) - cpu_before, time.monotonic() - began
-    with (item.config.rootpath / FILE).open("a", encoding="utf-8") as file:
+    path = item.config.rootpath / FILE
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a", encoding="utf-8") as file:
         file.write(f"{cpu:.2f}\t{elapsed:.2f}\t{item.nodeid}\n")
     return outcome

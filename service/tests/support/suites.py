@@ -19,7 +19,13 @@ if TYPE_CHECKING:
 
 LONG_FOLDERS = re.compile(r"e2e/|service/tests/(crash|process|releases|sim)/")
 LONG_MARKERS = {"needs", "process", "slow"}
-CHOICES = {"short": {"short"}, "long": {"long"}, "extended": {"extended"}, "ci": {"short", "long"}}
+CHOICES = {
+    "short": {"short"},
+    "long": {"long"},
+    "extended": {"extended"},
+    "ci": {"short", "long"},
+    "not-short": {"long", "extended"},
+}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
