@@ -21,6 +21,7 @@ def pytest_configure() -> None:
     _reach_loopback_without_a_proxy()
     for name in ("COLUMNS", "LINES"):  # the size of the user's terminal, on which no test prints
         os.environ.pop(name, None)
+    os.environ.setdefault("GOGC", "400")  # Helm and promtool otherwise spend a quarter of their time on garbage
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}{os.pathsep}{TOOLS}"
 
 

@@ -142,6 +142,7 @@ def site(tmp_path):
     return run
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize(
     ("runner", "arguments", "count"),
     [

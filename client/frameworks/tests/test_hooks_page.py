@@ -8,6 +8,7 @@ import sys
 import time
 from pathlib import Path
 
+import pytest
 from sqlalchemy import create_engine, event, text
 from sqlalchemy.orm import Session
 
@@ -51,6 +52,7 @@ def test_only_committed_work_is_enqueued(tmp_path):
         event.remove(Session, name, made[function])
 
 
+@pytest.mark.extended
 def test_a_changed_task_is_reloaded(tmp_path):
     """With the page's own command."""
     (command,) = code((DOCS / "workers.md").read_text(), "sh", "watchfiles ")

@@ -37,7 +37,7 @@ def stored_bytes(url):
     return sum(len(value) for _, value in shared_database(url).with_codec("bytes").items())
 
 
-@pytest.mark.parametrize("face", ["url", "async database"])
+@pytest.mark.parametrize("face", ["url", pytest.param("async database", marks=pytest.mark.extended)])
 async def test_conformance(url, face):
     """All capabilities, the optional ones too."""
 
@@ -130,6 +130,7 @@ def test_a_task_writes_more_than_a_commit_has_operations(kvorum_db):
     assert written == [("__error__", "new"), *first, ("tasks", "again")]
 
 
+@pytest.mark.extended
 def test_pruning_takes_more_operations_than_a_commit_has(kvorum_db):
     """Each call of a subgraph leaves a namespace; the neighbouring thread stays whole."""
     saver, channels = KvorumSaver(kvorum_db), [f"channel{number}" for number in range(50)]

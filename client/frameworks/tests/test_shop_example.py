@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import httpx
+import pytest
 
 SHOP = Path(__file__).parents[3] / "docs" / "shop"
 
@@ -45,6 +46,7 @@ def until(ask, holds):
     return answer
 
 
+@pytest.mark.extended
 def test_the_shop_sells_what_it_has_once_and_closes_the_day_after_a_restart(tmp_path):
     """An order that is sent twice counts once, and the session outlasts the server."""
     with httpx.Client(timeout=120, trust_env=False) as browser:

@@ -72,6 +72,7 @@ def listens(port):
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
+@pytest.mark.extended
 def test_pushed_chart_needs_no_value_and_a_second_run_replaces_nothing(registry, tmp_path):
     """The owner has capital letters. The first run ended after the image."""
     name = f"{registry}/owner/kvorum"
@@ -127,6 +128,7 @@ def packaged(tmp_path_factory):
     return package(tmp_path_factory.mktemp("packaged"), "sha256:" + "1" * 64)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("value", "image"),
     [

@@ -466,6 +466,7 @@ async def take(items: AsyncIterator[bytes], into: list[bytes] | None = None) -> 
     return taken
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 def test_stream_of_many_items_arrives_whole_and_in_order_beside_frames(world: World) -> None:
     """Items from empty to larger than every buffer come as they were made; frames pass meanwhile."""

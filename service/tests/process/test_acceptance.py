@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import (
@@ -90,6 +92,7 @@ async def test_stale_conflict_key_is_refused_through_any_node(make_cluster: Call
         assert (await node.call(get(b"never"))).value is None
 
 
+@pytest.mark.extended
 async def test_counter_incremented_by_transactions_on_all_nodes_loses_none(
     make_cluster: Callable[..., Cluster],
 ) -> None:

@@ -211,6 +211,7 @@ def test_idle_cluster_costs_no_piece_and_no_entry_until_it_is_time(tmp_path, mon
         assert rounds.copier.run.stored > stored
 
 
+@pytest.mark.extended
 def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_backup_heals_the_gap(tmp_path) -> None:
     """A file stands where the directory was. Retention of one second would cut the log at once."""
     with serving(tmp_path, size=1, settings=SMALL_LOG) as (cluster, db):

@@ -230,6 +230,7 @@ def test_store_that_stays_down_is_given_up(weed, monkeypatch):
                 call()
 
 
+@pytest.mark.extended
 def test_save_that_waits_for_the_store_takes_a_signal(weed, tmp_path, monkeypatch):
     """It ends long before its patience does, and leaves no object."""
     library.connect(f"file:{tmp_path}/db").close()
@@ -257,6 +258,7 @@ def test_save_that_waits_for_the_store_takes_a_signal(weed, tmp_path, monkeypatc
     assert weed.names("signal/") == []
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("parts", [1, 5])
 def test_bucket_with_object_lock_gets_checksums(parts, weed, monkeypatch):
     """Also if the refusal comes while the stream goes on."""

@@ -123,6 +123,7 @@ def test_encrypted_backup_in_a_bucket_is_shown_proven_and_restored(weed, cluster
             assert {key: db.get(key) for key in (*VALUES, "gone")} == VALUES | {"gone": None}
 
 
+@pytest.mark.extended
 def test_backup_goes_through_a_pipe(cluster, tmp_path) -> None:
     """Standard output carries nothing but the backup, which plain zstd opens."""
     command = [*KVORUM, "snapshot"]

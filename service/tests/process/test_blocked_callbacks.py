@@ -72,6 +72,7 @@ TASKS = """
 OF_THE_LOG, OF_THE_LOOP = ("tracker", "filter", "handler", "formatter"), ("hook", "codec", "warning", "observer")
 
 
+@pytest.mark.extended
 @pytest.mark.fresh_interpreter
 def test_worker_keeps_its_lease_and_its_probes_while_each_callback_blocks(shop):
     """The log's callbacks have one thread, and the others the loop. So one of each kind can block at a time."""

@@ -187,6 +187,7 @@ def test_close_ends_the_wait_of_another_thread(served, monkeypatch):
         assert isinstance(writing.exception(60), kvorum.OutcomeUnknownError)
 
 
+@pytest.mark.extended(after=1)
 def test_many_threads_share_a_bounded_number_of_connections(served):
     """Each gets its own answers, also inside one transaction."""
     link, url = served

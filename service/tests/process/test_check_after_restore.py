@@ -13,6 +13,7 @@ from tests.support.harness import kvorum
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended
 def test_sole_voter_of_several_members_is_not_good(tmp_path):
     """All writes are on one disk until a second node votes; from then on a learner is no fault."""
     library.connect(f"file:{tmp_path}/old").close()

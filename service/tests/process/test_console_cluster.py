@@ -8,6 +8,8 @@ import signal
 import socket
 from pathlib import Path
 
+import pytest
+
 import kvorum
 from kvorum.console import problems
 from kvorum.console.local import LocalSource
@@ -155,6 +157,7 @@ async def serving(process):
     return Page(re.search(r"http://\S+", process.text)[0])
 
 
+@pytest.mark.extended
 async def test_command_shares_a_directory_and_outlives_its_owner(tmp_path) -> None:
     """The owner is a program that is paused, and then killed. Ctrl-C ends the console quietly."""
     url = f"file:{tmp_path}/data"

@@ -137,6 +137,7 @@ async def test_node_with_an_older_copy_of_its_volume_votes_only_once_it_is_up_to
     assert "restored_from_older_copy" not in restored.page()
 
 
+@pytest.mark.extended
 async def test_restored_node_waits_while_the_old_cluster_calls_it(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -252,6 +252,7 @@ print([name for name, was in before.items() if not was == during[name] == state(
     assert run(program) == (["[]"], "")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("when", ["before", "after", "never"])
 def test_program_keeps_its_log_and_gets_only_warnings_of_the_node(when, tmp_path):
     """They go where its structlog sends them; without a configuration, to standard error."""
@@ -303,6 +304,7 @@ except kvorum.KvorumError as error:
     )
 
 
+@pytest.mark.extended
 def test_embedded_database_syncs_fully_on_macos(tmp_path):
     """The system is imitated: it lacks some calls, and only F_FULLFSYNC reaches the disk."""
     program = """

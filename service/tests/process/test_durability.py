@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
+@pytest.mark.extended
 async def test_write_survives_sigkill_of_all_nodes_right_after_its_acknowledgement(
     make_cluster: Callable[..., Cluster],
 ) -> None:

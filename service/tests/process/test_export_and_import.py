@@ -250,6 +250,7 @@ async def test_replace_deletes_nothing_if_the_file_is_above_a_limit_of_the_targe
         assert db.count() == 22
 
 
+@pytest.mark.extended
 def test_export_says_which_lifetimes_a_restarted_node_cannot_tell(tmp_path):
     """Their lines are marked, and the import keeps them, since most keys have none."""
     file, url = tmp_path / "export", f"file:{tmp_path}/db"

@@ -8,6 +8,8 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+import pytest
+
 from kvorum.consensus.base import frames
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
@@ -45,6 +47,7 @@ async def read_handshake(reader: StreamReader) -> tuple[int, bytes]:
     return header[9], await reader.readexactly(handshake_bytes(header) - len(header))
 
 
+@pytest.mark.extended
 async def test_peer_that_says_a_node_was_removed_removes_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """The leader is gone, and what listens in its place refuses everybody: two of three go on, and show it."""
     cluster = make_cluster()
@@ -116,6 +119,7 @@ async def greeting_of(member: Node) -> Greeting:
     return decode_greeting(body)
 
 
+@pytest.mark.extended
 async def test_strangers_without_end_are_refused_and_members_are_not(make_cluster: Callable[..., Cluster]) -> None:
     """Something is remembered of each node that calls: of no more than 256, whatever ids they say."""
     cluster = make_cluster()

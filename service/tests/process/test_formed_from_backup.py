@@ -205,6 +205,7 @@ async def test_empty_prefix_forms_an_empty_cluster_only_if_allowed(make_cluster,
     await take_no_write([*strict.nodes, *single.nodes], 0.2)
 
 
+@pytest.mark.extended
 async def test_restore_that_is_killed_or_stopped_begins_again(saved, store, make_cluster) -> None:
     """Meanwhile the node answers its probes, and a store that hangs does not keep it from stopping."""
     cluster = make_cluster(2, store.settings)
@@ -223,6 +224,7 @@ async def test_restore_that_is_killed_or_stopped_begins_again(saved, store, make
     assert store.requests.count("GET") == 3
 
 
+@pytest.mark.extended
 async def test_data_that_turns_up_ends_the_restore(store, make_cluster) -> None:
     """The peers' cluster comes back while the first node reads the backup: it joins that, and drops what it read."""
     cluster = make_cluster(3)

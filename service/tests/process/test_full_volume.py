@@ -184,6 +184,7 @@ def test_store_flushes_and_closes_although_no_merge_fits(tmp_path):
         engine.close()
 
 
+@pytest.mark.extended
 def test_snapshot_is_made_of_a_directory_that_has_filled_its_volume(volume):
     """That is how its data moves to a larger one."""
     with kvorum.connect(f"file:{volume}/cache?values=bytes&timeout=60") as db:

@@ -10,6 +10,7 @@ from tests.support.fork_server import KVORUM
 from tests.support.harness import says
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("setting", ["at", "at_version"])
 async def test_only_a_moment_that_was_not_restored_is_warned_of(make_cluster, tmp_path, setting):
     """The operator restores, and then asks for another moment without moving the data away."""

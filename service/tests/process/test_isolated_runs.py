@@ -4,6 +4,8 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 import kvorum
 
 PROGRAM = """
@@ -165,6 +167,7 @@ def test_an_eager_run_runs_each_job_at_its_enqueue(tmp_path):
     assert "\n7 passed" in (output := run(tmp_path, "eager", EAGER)), output
 
 
+@pytest.mark.extended
 def test_a_run_that_cannot_be_isolated_does_not_begin(tmp_path):
     """After a misspelt mode, or a plugin that has connected."""
     assert "must be isolated or eager" in run(tmp_path, "true", "")

@@ -179,6 +179,7 @@ WRITES = {
 }
 
 
+@pytest.mark.extended(after=4)
 @on_both
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("is_first", [False, True])

@@ -121,6 +121,7 @@ def test_a_command_that_does_not_exist_frees_the_lock(start, lock):
     assert not lock.locked()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("before", ["", "trap '' CHLD;"])
 def test_the_command_runs_as_the_shell_would_run_it(url, db, before):
     """It gets the files that the shell has opened, and its code is known though the parent ignores SIGCHLD."""

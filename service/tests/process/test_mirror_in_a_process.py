@@ -84,6 +84,7 @@ in_child(is_refused)
 """
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("kind", ["node", "file"])
 async def test_mirror_goes_on_in_parent_and_child(kind, make_cluster, tmp_path):
     """Blocking and async. A child that closes its mirror leaves the watch of its parent alone."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import shutil
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.support.harness import Node, restore, save, take_no_write, voters, waits_for, write
 
 if TYPE_CHECKING:
@@ -23,6 +25,7 @@ async def restore_the_last(cluster: Cluster, survivor: int, folder: Path) -> Non
     await restore(folder / "last.snapshot", cluster, survivor)
 
 
+@pytest.mark.extended
 async def test_cluster_is_formed_without_a_node_that_is_given_up_and_never_a_second_time(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
@@ -93,6 +96,7 @@ async def test_first_node_forms_no_second_cluster_when_it_has_lost_its_disk(
     await cluster.is_one(written)
 
 
+@pytest.mark.extended
 async def test_wiped_member_that_is_started_with_a_list_of_only_itself_forms_no_second_cluster(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

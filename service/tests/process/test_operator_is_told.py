@@ -15,6 +15,7 @@ from tests.unit.console.conftest import console
 pytestmark = pytest.mark.process
 
 
+@pytest.mark.extended
 async def test_status_and_console_name_a_starved_node_until_it_recovers(make_cluster, monkeypatch):
     """One address is enough. A console that cannot reach the node, as through a port-forward, hears it from a peer."""
     cluster, leader = await started(make_cluster, nodes=3)

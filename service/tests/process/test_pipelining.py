@@ -77,6 +77,7 @@ def check(replies: list[Reply | None], effects: list[int]) -> None:
             assert number not in happened, f"write {number} was refused for certain and is in the log"
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("through_leader", [False, True], ids=["through-a-follower", "through-the-leader"])
 async def test_thousand_pipelined_writes_across_a_leader_kill_keep_order_and_truth(
     make_cluster: Callable[..., Cluster], *, through_leader: bool

@@ -71,6 +71,7 @@ def test_kvorum_is_imported_under_a_patch(patch, tmp_path):
     run(patch + PROGRAM, f"file:{tmp_path}?timeout=60&values=cbor")
 
 
+@pytest.mark.extended
 def test_a_frozen_worker_runs_jobs_and_ends_them_in_time(tmp_path):
     """Its children inherit the patch: tasks see its date, and their timeouts count real seconds."""
     url = f"file:{tmp_path}/data?timeout=60"

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    import pytest
+import pytest
 
 TESTS = """
 import threading
@@ -60,6 +57,7 @@ def test_cluster(kvorum_cluster):
 pytest_plugins = ("pytester",)
 
 
+@pytest.mark.extended
 def test_fixtures_serve_the_tests_of_a_program(pytester: pytest.Pytester) -> None:
     """Nothing has to be configured, and no key, lock, lease, watch or closed handle reaches the next test."""
     pytester.makepyfile(TESTS)

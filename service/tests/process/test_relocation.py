@@ -14,6 +14,7 @@ def relocate(cluster, *flags):
     return kvorum("member", "relocate", "--config", str(cluster.config), *flags)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(algorithm, make_cluster) -> None:
     """One node lags, and only one other has the last writes. The refusal names the command; a second run is idle."""

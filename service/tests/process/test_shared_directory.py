@@ -114,6 +114,7 @@ def test_locks_leases_and_watches_outlast_the_owner(end, tmp_path):
     assert not (tmp_path / "node_0" / owner_socket.SOCKET).exists()
 
 
+@pytest.mark.extended
 def test_processes_that_start_at_once_and_leave_one_by_one_lose_no_write(tmp_path):
     """They race for a directory that is not there yet, and each hands it on to whoever is still busy."""
     program = """

@@ -102,6 +102,7 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
     assert not list(cluster.data_directory(cluster.nodes.index(follower)).glob("state"))
 
 
+@pytest.mark.extended
 async def test_wiped_logs_are_not_needed_to_restart_the_whole_cluster(make_cluster: Callable[..., Cluster]) -> None:
     """All nodes killed after their logs were cut: they come back with everything that was acknowledged."""
     cluster = with_short_logs(make_cluster)

@@ -173,6 +173,7 @@ async def test_localhost_works_in_both_address_families(alone: Callable[..., Nod
 # --- stop ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.extended
 @pytest.mark.fresh_interpreter
 async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Cluster]) -> None:
     """Exit status 0 within the grace time, ports free at once, and a restart has everything."""

@@ -107,6 +107,7 @@ def worker(directory, *options, **variables):
             process.kill()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_each_process_starts_and_stops_once(app, tmp_path, method):
     """Async hooks run only in the process for async tasks."""

@@ -82,6 +82,7 @@ def enqueue_chord(app, first):
     return app.db.run(enqueue)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", as_programs(each for each in EARLIER if each.has_workflows))
 def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_path) -> None:
     """The old worker is alone, then both work, then the new one is alone. Both releases count each job once."""

@@ -36,6 +36,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
 """
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("release", as_programs([FIFTH, TODAY]))
 async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp_path, release):
     """The program loses no write and no lock. The client that never retries is served, and the node stays ready."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import json
 
+import pytest
+
 import kvorum
 from kvorum_client.tasks._attempt.running import run_job
 from kvorum_client.tasks._parent.engine import Engine
@@ -76,6 +78,7 @@ def test_pinned_tasks_open_whole(kvorum_db):
     assert (running.info().attempts, waiting.info().meta, paused.info().state) == (2, {"by": "me"}, "waiting")
 
 
+@pytest.mark.extended
 def test_tasks_work_beside_a_queue_of_an_old_program_on_its_node(make_cluster):
     """Both have the same name; a handler of the queue enqueues a task in its commit."""
     url = alone(make_cluster(1), THIRD) + "?timeout=60"

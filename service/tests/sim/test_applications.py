@@ -60,6 +60,7 @@ def played(seed: int) -> Verdict:
     return examine(seed, edge=True, short=True)
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", SEEDS)
 @with_played
@@ -78,6 +79,7 @@ def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> No
     assert Scenario.drawn(THREE_NODES, (kind,), short=True).faults == verdict.faults[kind]
 
 
+@pytest.mark.extended
 @with_played
 def test_applications_meet_the_rare_states_of_their_retries() -> None:
     """A handful of seeds reaches every state that the retries are made for."""

@@ -63,7 +63,7 @@ async def after_downtime(world, count):
     return [world.start(node_id) for node_id in world.node_ids]
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, monkeypatch):
     """None shows one, and none lets an addition bring one back."""
@@ -87,6 +87,7 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("delay_s", [0.002, 0.02, 0.06])

@@ -62,6 +62,7 @@ def test_pods_come_to_one_cluster(seed, replicas) -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=7)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize(("start", "end"), [(3, 5), (1, 3), (5, 3), (3, 1), (5, 1), (2, 1), (1, 5)])
 def test_pods_are_scaled_by_one_command(seed, start, end) -> None:
@@ -297,6 +298,7 @@ def test_pods_that_are_all_deleted_do_not_wait_for_each_other() -> None:
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("restarted", [1, 2])
 @pytest.mark.parametrize("after_s", [1.0, 3.2, 6.0])
@@ -356,7 +358,7 @@ def test_pod_removed_behind_its_back_and_wanted_again_learns_it_and_joins_anew(s
     pods.world.run(story())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_removed_behind_its_back_learns_it_from_members_that_had_no_leader_when_it_came(seed) -> None:
     """All start at once: nobody can judge yet whether it has a seat, and later nobody dials it."""
@@ -575,7 +577,7 @@ def test_pods_follow_whatever_is_asked_for_in_whatever_order(seed) -> None:
     pods.world.run(story())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", SEEDS)
 def test_pod_removed_before_it_got_an_entry_is_taken_in_when_it_comes_back(seed) -> None:
     """It was told of its seat and no more: it has promised nothing, and its volume counts as empty."""

@@ -94,7 +94,7 @@ def test_follower_behind_the_log_installs_a_snapshot_and_goes_on(seed: int) -> N
     world.run(story())
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(710, 713))
 def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Although many times the bound of the log is written during its transfer, and while it catches up."""

@@ -89,6 +89,7 @@ def test_leader_that_hears_nobody_is_replaced_within_the_election_timeout(algori
     world.run(story())
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("ends", ["crash", "power", "stop"])
 @pytest.mark.parametrize("seed", range(3))

@@ -305,6 +305,7 @@ def test_a_full_store_or_a_refused_login_is_an_outage(app, monkeypatch, refusal)
     assert app.AsyncResult("t").get(60) == 2
 
 
+@pytest.mark.extended
 def test_a_cold_shutdown_ends_the_wait(url, down, make_site):
     """In the pool `threads`, whose tasks no signal can end."""
     site = make_site(url, result_backend=down)

@@ -80,6 +80,7 @@ def test_a_worker_runs_tasks_obeys_and_reports(site, pool):
     assert site.notes("begin") == ["a"]
 
 
+@pytest.mark.extended
 def test_a_task_that_holds_the_gil_keeps_its_message(url, make_site):
     """The keeper is replaced, outlasts Ctrl-C, and ends the lease when its worker is killed."""
     site = make_site(url, MORE, broker_transport_options={"lease": 3})
@@ -158,7 +159,7 @@ def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
     site.until(lambda: "c" in site.notes("begin"))
 
 
-@pytest.mark.extended(after=1)
+@pytest.mark.extended
 @pytest.mark.parametrize("pool", ["prefork", "gevent"])
 def test_a_thawed_worker_drops_the_countdowns_that_others_have(url, make_site, pool):
     """It stands still beyond its lease, until they are due."""

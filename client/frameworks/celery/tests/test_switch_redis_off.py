@@ -130,6 +130,7 @@ def test_every_part_keeps_its_data_in_the_cluster(node, tmp_path, test, command,
     assert {(cookie in b" ".join(pairs), cookie in shown) for cookie in cookies} == {(True, False)}
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("test", "command"), [(DJANGO, "django test"), (FLASK, "pytest -s --tb=short")], ids=["django", "flask"]
 )

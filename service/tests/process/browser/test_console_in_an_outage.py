@@ -24,6 +24,7 @@ def test_console_names_a_sick_node_and_links_its_runbook(open_tab, nodes):
     expect(banner).to_have_count(0)
 
 
+@pytest.mark.extended
 def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root, logs):
     """Open tabs say what is wrong, mark what is stale and recover; runbook and login need no quorum."""
     db, leader = root / "shop", nodes.leader()

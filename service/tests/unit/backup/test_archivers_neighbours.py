@@ -53,6 +53,7 @@ def test_nodes_of_0_4_0_cost_one_backup_for_each_start(operator, monkeypatch):
     assert backups(operator) == 2
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("beyond", [0, 3])
 @pytest.mark.parametrize("start", ["start", ""])

@@ -70,7 +70,7 @@ def test_command_loads_only_what_it_needs(line, unwanted):
     )
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_bash_completes_with_the_installed_script(tmp_path):
     """Commands, sub-commands and options; also of `lock`, whose line is not whole yet."""
     program = tmp_path / "kvorum"

@@ -115,6 +115,7 @@ def test_steady_stream_of_writes_is_appended_in_groups(rate, size_from, size_to)
     assert size_from - 0.01 <= clients.written / clients.groups <= size_to
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 2, 8, 15])
 def test_clients_that_wait_for_their_answers_keep_their_rate(count):

@@ -241,7 +241,7 @@ def test_range_that_is_cleared_again_and_again_is_counted_once(node):
     assert counted[3] - counted[2] == pytest.approx(counted[2] - counted[1], rel=0.1)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_programs_that_live_for_one_slice_count_sweep_and_compact_together(node):
     """Each goes on where the last one has stopped."""
     full, value = node.engine.files().bytes, node.executor.get(b"", b"k00007")

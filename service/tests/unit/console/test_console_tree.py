@@ -53,6 +53,7 @@ async def walk(page, name, requests, folders):
     return found
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_every_key_is_reached_and_a_folder_is_what_it_shows(page, db, requests, monkeypatch, seed) -> None:

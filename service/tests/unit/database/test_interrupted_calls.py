@@ -178,8 +178,7 @@ def raise_at_new_line(call, struck):
     return next(iter(places), None)
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     """No lock stays taken either."""
     struck = {}
@@ -346,7 +345,7 @@ if os.fork():
 """
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_finalizer_of_a_global_does_not_keep_the_program_from_ending():
     """Python has stopped the client's thread by then; a forked child has never had one."""
     ended = subprocess.run([sys.executable, "-c", AT_THE_END], capture_output=True, timeout=60, check=True)

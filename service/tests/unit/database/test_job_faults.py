@@ -255,6 +255,7 @@ def blocked(site, place, runs, seconds, *, reads=False):
     return handler
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("attempts", "seconds", "reads", "expected"),

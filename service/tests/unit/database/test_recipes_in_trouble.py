@@ -36,6 +36,7 @@ async def lost_replies(site):
     site.cut("a", "heal")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("trouble", [quota, downtime, lost_replies])
 @simulated

@@ -63,7 +63,6 @@ def project(pytester, monkeypatch):
     """An empty one with the plugins under test."""
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.setenv("PYTHONPATH", str(SERVICE))
-    monkeypatch.delenv("KVORUM_TEST_CONDITIONS", raising=False)
     pytester.makeini("[pytest]\naddopts = -p tests.support.tools -p tests.support.seeds -p xdist -p randomly")
     return pytester
 

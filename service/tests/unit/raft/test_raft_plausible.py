@@ -174,6 +174,7 @@ messages = st.one_of(
 frames = st.one_of(messages.map(lambda message: b"".join(encode(message))), st.binary(max_size=60))
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.slow
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("role", ROLES)

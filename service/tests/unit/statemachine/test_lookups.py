@@ -123,6 +123,7 @@ def next_entry(chance, store, model, index, sent):
     return identified_entry(index, A, index, operation), outcome
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.slow
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(12))

@@ -49,6 +49,7 @@ def applied(store, entries):
     return outcomes
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(5))

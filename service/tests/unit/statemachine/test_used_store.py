@@ -85,6 +85,7 @@ def read(store, version=None, **query):
     return [key for key, _ in result.pairs]
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.slow
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("then", ["nothing", "sweep", "restart"])

@@ -41,6 +41,7 @@ def test_no_clock_repeats_a_due_time_and_the_right_one_misses_none(seed):
     assert {*range(int(now + 70) // 60 * 60, int(now + 4900), 60)} <= {*served}
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("when", [{"every": 20}, {"cron": "*/20 * * * * *"}])
 @simulated
@@ -64,8 +65,7 @@ async def test_schedules_go_on_when_their_workers_clock_is_right_again(site, clo
     assert (sorted(program.begun), caplog.text.count("whose clock was ahead")) == (sorted("abcd" * 2), 2)
 
 
-@pytest.mark.extended(after=1)
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("fails", [False, True])
 @simulated
 async def test_job_that_a_wrong_clock_has_delayed_stops_no_schedule(site, clock, fails):
@@ -108,6 +108,7 @@ async def test_blocked_schedule_is_late_by_the_right_clock(site, clock):
     assert (await program.app.alist_schedules())[0].next_at < clock()
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("how", ["change", "resume", "replace"])
 @simulated

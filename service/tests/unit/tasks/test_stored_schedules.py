@@ -60,6 +60,7 @@ async def test_running_workers_follow_each_change(site, clock, when):
     assert not await web.parts() & {"stored", "due", "ended"}
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("stored", [False, True])
 @simulated
@@ -119,7 +120,7 @@ async def test_process_with_a_slow_clock_repeats_no_due_time(site, clock, how):
     assert program.begun == ["s"]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_stored_schedule_keeps_its_name_against_a_declared_one(site, clock, caplog):
     """And a declared one keeps its name against a later `set_schedule`."""
@@ -175,7 +176,7 @@ async def test_skipped_schedule_is_late_and_no_schedules_runs_none(site, clock, 
     assert (await program.app.arun_schedule("s")).id == info.job
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, app, clock, monkeypatch):
     """Requests and rows are counted; an idle worker has nothing to do until the next due time."""
     store, client, echo, seen = app.store, app.connection.db.client, app.tasks["echo"], Counter()

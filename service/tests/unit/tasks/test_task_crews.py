@@ -48,7 +48,7 @@ async def test_each_job_finds_the_next_free_worker(site):
         assert sum(len(each.inside) for each in workers) == number + 1
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_backlog_reaches_all_workers(site):
     """Thirty resting workers need no more than a few rounds."""
@@ -66,6 +66,7 @@ async def test_job_begins_while_the_whole_front_hangs(site):
     assert await (await Program(site, "a").nap.aenqueue(1)).aresult(2) == 1
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("count", "ttl", "within_s"), [(FRONT - 1, 60, 3), (FRONT, 3, 6)])
 @simulated

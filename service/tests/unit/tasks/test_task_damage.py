@@ -60,6 +60,7 @@ async def listed(program, states=STATES):
     return {job.id: job for state in states for job in await program.queue.ajobs(state)}
 
 
+@pytest.mark.extended(after=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
@@ -84,6 +85,7 @@ async def test_damaged_job_runs_once_or_ends_with_a_reason(site, state, seed):
     assert (await program.queue.astats())[:3] == (0, 0, 0)
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
 @simulated

@@ -50,6 +50,7 @@ async def test_holder_of_a_key_lasts_as_long_as_the_job_that_it_keeps_out(site, 
     assert [job.id for job in await program.queue.ajobs(state)] == [holder.id]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("expiring", ["low", "high"])
 @simulated
@@ -65,6 +66,7 @@ async def test_lanes_keep_the_order_of_priorities(site, expiring):
     assert program.begun.index("low") == 200
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("limit", [None, 1])
 @simulated

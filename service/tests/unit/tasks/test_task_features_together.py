@@ -50,6 +50,7 @@ async def test_hook_hears_of_an_expired_job_although_the_line_outlasts_its_keep(
     assert heard == [(job.id, "cancelled")]
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("cause", ["expires", "cancelled before", "cancelled later"])
 @simulated
@@ -74,7 +75,7 @@ async def test_hook_hears_of_a_job_that_another_program_enqueues_and_cancels(sit
     assert heard == [(job.id, "cancelled")]
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("size", [2000, 100_000])
 @simulated
 async def test_follower_reads_large_results_together(site, size, monkeypatch):

@@ -177,7 +177,7 @@ async def test_changed_rule_counts_from_its_deploy(site, clock, changed, runs):
     await site.until(lambda: len(new.begun) == runs + 1, within_s=70)
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 @simulated
 async def test_both_rules_run_while_both_have_workers(site, clock):
     """Neither starts the other's count anew; and the rule that stays is soon the stored one."""

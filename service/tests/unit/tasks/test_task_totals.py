@@ -17,7 +17,7 @@ def run(app, step, **arguments):
     return app.connection.run(app.connection.db.client.run(partial(step, app.store, **arguments)))
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_totals_add_up_to_those_of_the_queue_and_end_with_it(kvorum_tasks, monkeypatch):
     """A name may be longer than a key, and a queue may have more totals than one commit deletes."""
     monkeypatch.setattr(totals, "FORGOTTEN", 7)
