@@ -134,7 +134,7 @@ def test_full_volume_takes_sessions_within_its_reserve_and_still_heals(volume, r
         until(lambda: not is_taken(db, 0, 10_000) and logs_in(), "a session passes where a page does not")
         while logs_in():
             pass
-        assert has_free(volume, 0.1)
+        until(lambda: has_free(volume, 0.1), "free headroom, of which a running compaction takes a part")
         db.clear("page")
 
     retain(1)
