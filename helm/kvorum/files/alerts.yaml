@@ -377,6 +377,16 @@ groups:
           description: "The {{ $labels.file }} of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} expires in {{ $value | humanizeDuration }}; then nobody can connect to it."
           runbook_url: docs/operations/runbooks.md#kvorumcertificateexpires
 
+      - alert: KvorumCertificateUnusable
+        expr: max by (namespace, job, pod) (kvorum_tls_certificate_unusable) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: the certificate files of kvorum are unusable
+          description: "{{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} has unusable certificate files; restart no node until they are replaced."
+          runbook_url: docs/operations/runbooks.md#kvorumcertificateunusable
+
       - alert: KvorumLimitNear
         expr: max by (namespace, job, limit) (kvorum_limit_used_ratio) > 0.8
         for: 2m

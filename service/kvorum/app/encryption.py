@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from kvorum.observe.metrics import Metric, counter
-from kvorum.peers.encryption import PeerEncryption
+from kvorum.observe.metrics import Metric, counter, gauge
+from kvorum.peers.encryption import ACCEPT, PeerEncryption
 from kvorum.peers.limits import GREETING_CONNECTIONS_MAX
 from kvorum.security.certificates import LOOK_S, Credentials, Files
 from kvorum.security.entrance import Entrance
@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Iterable
 
-    from kvorum.config.settings import Settings, Tls
+    from kvorum.config.settings import Settings
     from kvorum.peers.tcp import TcpPeerLinks
     from kvorum.thrift.server import ThriftServer
 
@@ -56,8 +56,11 @@ class Encryption:
         Raises:
             StartupError: The files cannot be used.
         """
-        files = files_of(settings.tls)
-        return None if files is None else cls(Credentials(files), settings, server, links)
+        credentials = credentials_of(settings)
+        if credentials is None:
+            return None
+        credentials.warn()
+        return cls(credentials, settings, server, links)
 
     def http_entrance(self, accept: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
         """Let the HTTP port take TLS as well, or only that."""
@@ -92,6 +95,11 @@ class Encryption:
             "Changed certificate files that could not be used. The former certificate stays in use.",
             self.credentials.reload_failures,
         )
+        yield gauge(
+            "kvorum_tls_certificate_unusable",
+            "1 while the certificate files can't be read, or hold a certificate that others would refuse.",
+            int(self.credentials.is_bad),
+        )
         ports = {"client": self.clients, "peer": self.peers, "http": self.http}
         handshakes = [
             ({"port": port, "result": result}, count)
@@ -109,8 +117,17 @@ class Encryption:
         )
 
 
-def files_of(tls: Tls) -> Files | None:
-    """The files that the configuration names; None without a certificate."""
+def credentials_of(settings: Settings) -> Credentials | None:
+    """
+    Read the files that the configuration names; None without a certificate.
+
+    Raises:
+        StartupError: The files cannot be used.
+    """
+    tls = settings.tls
     if tls.cert_file is None or tls.key_file is None:
         return None
-    return Files(Path(tls.cert_file), Path(tls.key_file), None if tls.ca_file is None else Path(tls.ca_file))
+    files = Files(Path(tls.cert_file), Path(tls.key_file), None if tls.ca_file is None else Path(tls.ca_file))
+    if not settings.multi_node:
+        return Credentials(files)
+    return Credentials(files, settings.own_peer_host, for_peers=tls.peers != ACCEPT)

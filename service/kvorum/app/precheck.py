@@ -7,12 +7,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.app.directory import refuse_second_directory, removed
-from kvorum.app.encryption import files_of
+from kvorum.app.encryption import credentials_of
 from kvorum.app.node import first_configuration
 from kvorum.cluster.place import check_place
 from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import StartupError
-from kvorum.security.certificates import Credentials
 from kvorum.security.declared import read_declared
 from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
 from kvorum.storage.free_space import FreeSpace
@@ -47,10 +46,8 @@ def check_certificates(settings: Settings) -> list[str]:
     Raises:
         StartupError: The node would not start with them.
     """
-    files, host = files_of(settings.tls), settings.own_peer_host
-    if files is None or Credentials(files).certificate.covers(host) or not settings.multi_node:
-        return []
-    return [f"the certificate in {files.certificate} is not valid for {host}: other nodes can't call this one with TLS"]
+    credentials = credentials_of(settings)
+    return [] if credentials is None else credentials.warnings
 
 
 def check_listen(settings: Settings) -> None:

@@ -112,6 +112,10 @@ def check_config(
 
             check_listen(settings)
             warnings = [*warnings, *check_certificates(settings), *check_declared(settings), *check_directory(settings)]
+        elif settings.tls.cert_file is not None and os.access(settings.tls.cert_file, os.F_OK):
+            from kvorum.app.precheck import check_certificates
+
+            warnings = [*warnings, *check_certificates(settings)]
     except StartupError as problem:
         fail(str(problem))
     for warning in warnings:

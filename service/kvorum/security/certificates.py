@@ -1,6 +1,7 @@
 """
 The certificate, key and CA of a node: read from files, and read again when they change.
 
+New files are tried first, and are not used if others would refuse them where they accept the former ones.
 Only new connections use what was read last; open ones go on with what they began with.
 """
 
@@ -14,10 +15,12 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 import structlog
 
 from kvorum.core.errors import StartupError
+from kvorum.security._trial import Ends, Flaw, find_flaws, other_name
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
     from pathlib import Path
+
+    from cryptography import x509
 
 log = structlog.get_logger("kvorum.security")
 
@@ -117,56 +120,137 @@ class Files(NamedTuple):
     """Certificates of the CAs that sign the certificates of clients and peers."""
 
 
+class _Reading:
+    """What the files held at one moment."""
+
+    def __init__(self, files: Files) -> None:
+        self.chain = _certificates(files.certificate)
+        self.certificate = Certificate("", _names(self.chain[0], files.certificate))
+        self.expires = {"certificate": _expiry(self.chain)}
+        self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
+        self.dialling = None
+        if files.authority is not None:
+            self.expires["authority"] = _expiry(_certificates(files.authority))
+            self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
+        own = files._replace(authority=files.certificate)
+        self._trusting = Ends(_context(ssl.PROTOCOL_TLS_SERVER, own), _context(ssl.PROTOCOL_TLS_CLIENT, own))
+
+    def flaws(self, host: str | None) -> dict[Flaw, str]:
+        """See `find_flaws`."""
+        real = None if self.dialling is None else Ends(self.accepting, self.dialling)
+        flaws = find_flaws(real, self._trusting, host)
+        if host is not None and not self.certificate.covers(host):  # as a node checks its callers
+            flaws[Flaw.OTHER_NAME] = other_name(host)
+        return flaws
+
+    def lacks_intermediate_of(self, former: _Reading) -> bool:
+        """Whether the certificate comes alone, though the former file shows that its issuer is no root."""
+        intermediates = [each.subject for each in former.chain[1:] if each.subject != each.issuer]
+        return len(self.chain) == 1 and self.chain[0].issuer in intermediates
+
+
 class Credentials:
     """See the module text."""
 
-    def __init__(self, files: Files) -> None:
+    def __init__(self, files: Files, host: str | None = None, *, for_peers: bool = False) -> None:
         """
-        Read the files.
+        Read the files. A certificate that others would refuse is used too, since there is no former one.
+
+        Args:
+            files: Where they are.
+            host: At which other nodes call this one; None for a single node.
+            for_peers: Whether nodes call each other with TLS. If not, only clients check the certificate, and the node
+                knows neither their CAs nor the names that they call.
 
         Raises:
             StartupError: One cannot be read, or they do not belong together.
         """
-        self._files = files
+        self._files, self._host = files, host
+        self._harmful = set(Flaw) if for_peers else {Flaw.NO_SERVER}
         self.reload_failures = 0
         """Changed files that could not be used; the former ones are used meanwhile."""
         self._stamps = self._look()
         try:
-            self._read()
+            reading = _Reading(files)
         except (OSError, ValueError) as problem:
             raise StartupError(self._why(problem)) from problem
+        self._use(reading, reading.flaws(host))
 
-    def refresh(self) -> None:
-        """Read the files again if they have changed. Files that cannot be used are reported, and change nothing."""
+    def refresh(self, *, always: bool = False) -> None:
+        """Read the files again if they have changed or were bad. Worse files are reported, and change nothing."""
         stamps = self._look()
-        if stamps == self._stamps:
+        is_news = always or stamps != self._stamps
+        if not is_news and not self.is_bad:
             return
         self._stamps = stamps
         try:
-            self._read()
+            reading = _Reading(self._files)
+            flaws = reading.flaws(self._host)
+            harm = self._harm(reading, flaws)
         except (OSError, ValueError) as problem:
-            self.reload_failures += 1
-            log.warning("the former certificate stays in use", reason=self._why(problem))
-        else:
+            harm = self._why(problem)
+        if self._look() != stamps:  # they were replaced meanwhile, so the reading may mix old and new
+            return
+        if harm:
+            self._refuse(harm, is_news=is_news)
+        elif is_news or self._refusal or flaws != self._flaws:
+            self._note_losses(reading, flaws)
+            self._use(reading, flaws)
             log.info("new certificates are in use", expires=int(min(self.expires.values())))
+            self.warn()
 
-    def _read(self) -> None:
-        """Set the contexts and `expires` together, or nothing."""
-        files = self._files
-        names = _names(files.certificate)
-        expires = {"certificate": _expiry(files.certificate)}
-        accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
-        accepting.num_tickets = 0  # a resumed session would not be checked against the present CA
-        if files.authority is not None:
-            expires["authority"] = _expiry(files.authority)
-            accepting.verify_mode = ssl.CERT_OPTIONAL
-        self.dialling = None if files.authority is None else _context(ssl.PROTOCOL_TLS_CLIENT, files)
+    @property
+    def is_bad(self) -> bool:
+        """Whether the files were refused, or are in use although others would refuse them."""
+        return bool(self._refusal or self._flaws.keys() & self._harmful)
+
+    @property
+    def warnings(self) -> list[str]:
+        """What an operator should know about the certificate in use."""
+        return self._describe(self._flaws, self._harmful | {Flaw.OTHER_NAME})
+
+    def warn(self) -> None:
+        """Log the `warnings`."""
+        for warning in self.warnings:
+            log.warning("the certificate in use has a problem", reason=warning)
+
+    def _describe(self, flaws: dict[Flaw, str], kinds: set[Flaw]) -> list[str]:
+        return [f"the certificate in {self._files.certificate} {text}" for kind, text in flaws.items() if kind in kinds]
+
+    def _harm(self, reading: _Reading, flaws: dict[Flaw, str]) -> str:
+        """Why these files are worse than those in use; empty if they are not."""
+        former = self._reading.flaws(self._host)
+        if Flaw.NO_SERVER in former:  # as after its expiry: nothing is left to protect
+            return ""
+        is_verified = reading.dialling is not None and Flaw.OTHER_AUTHORITY not in flaws
+        if not is_verified and reading.lacks_intermediate_of(self._reading):
+            return f"{self._files.certificate} lacks the intermediate certificate that the former file had"
+        return "; ".join(self._describe(flaws, self._harmful - former.keys()))
+
+    def _refuse(self, reason: str, *, is_news: bool) -> None:
+        if is_news or reason != self._refusal:
+            self.reload_failures += 1
+            log.warning("the former certificate stays in use", reason=reason)
+        self._refusal: str = reason
+
+    def _note_losses(self, reading: _Reading, flaws: dict[Flaw, str]) -> None:
+        """Log changes that may be planned, but lock out a client that is not prepared."""
+        if lost := [name for _, name in self.certificate.names if not reading.certificate.covers(name)]:
+            log.warning("the new certificate lacks names of the former one: clients can't call these", names=lost)
+        if Flaw.OTHER_AUTHORITY in flaws.keys() - self._flaws.keys():
+            log.warning("the new certificate is not signed by a CA in ca_file: clients need its CA")
+
+    def _use(self, reading: _Reading, flaws: dict[Flaw, str]) -> None:
+        self._reading = reading
+        self._flaws: dict[Flaw, str] = flaws
+        self._refusal = ""
+        self.dialling = reading.dialling
         """For connections to peers, whose certificate and name are checked; None without a CA."""
-        self.certificate = Certificate("", names)
+        self.certificate = reading.certificate
         """What others are shown, as far as they check it."""
-        self.accepting = accepting
+        self.accepting = reading.accepting
         """For connections from others. A certificate is asked for if there is a CA, and need not be shown."""
-        self.expires = expires
+        self.expires = reading.expires
         """Unix time at which the first certificate of each file expires."""
 
     def _look(self) -> list[tuple[int, int, int] | None]:
@@ -204,19 +288,25 @@ def _context(side: ssl._SSLMethod, files: Files) -> ssl.SSLContext:
     if files.authority is not None:
         context.load_verify_locations(files.authority)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
+    if side == ssl.PROTOCOL_TLS_SERVER:
+        context.num_tickets = 0  # a resumed session would not be checked against the present CA
+        context.verify_mode = ssl.CERT_NONE if files.authority is None else ssl.CERT_OPTIONAL
     return context
 
 
-def _names(path: Path) -> tuple[tuple[str, str], ...]:
+def _names(certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], ...]:
     """
     Hosts and addresses for which a node's certificate is valid, as `Certificate` has them.
 
     Raises:
-        ValueError: There are none, or it is no certificate.
+        ValueError: There are none, or they cannot be read.
     """
     from cryptography import x509  # noqa: PLC0415  # a node without TLS must not pay for it
 
-    extensions = x509.load_pem_x509_certificate(path.read_bytes()).extensions
+    try:
+        extensions = certificate.extensions
+    except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as problem:
+        raise ValueError(str(problem)) from problem
     found: list[tuple[str, str]] = []
     with contextlib.suppress(x509.ExtensionNotFound):
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -231,14 +321,21 @@ def _names(path: Path) -> tuple[tuple[str, str], ...]:
     raise _NamelessError(text)
 
 
-def _expiry(path: Path) -> float:
+def _certificates(path: Path) -> list[x509.Certificate]:
     """
-    Unix time at which the first of a file's certificates expires.
+    Those in a file.
 
     Raises:
         ValueError: It holds no certificate.
     """
     from cryptography import x509  # noqa: PLC0415  # a node without TLS must not pay for it
 
-    found: Sequence[x509.Certificate] = x509.load_pem_x509_certificates(path.read_bytes())
-    return min(certificate.not_valid_after_utc.timestamp() for certificate in found)
+    try:
+        return x509.load_pem_x509_certificates(path.read_bytes())
+    except x509.InvalidVersion as problem:
+        raise ValueError(str(problem)) from problem
+
+
+def _expiry(certificates: list[x509.Certificate]) -> float:
+    """Unix time at which the first of them expires."""
+    return min(certificate.not_valid_after_utc.timestamp() for certificate in certificates)

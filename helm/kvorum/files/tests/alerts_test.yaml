@@ -905,6 +905,24 @@ tests:
               description: "The certificate of k-0 in db/bad expires in 13d 22h 50m 0s; then nobody can connect to it."
               runbook_url: docs/operations/runbooks.md#kvorumcertificateexpires
 
+  # KvorumCertificateUnusable: A bad renewal; a key that comes a moment before its certificate.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_tls_certificate_unusable{namespace="db", job="bad", pod="k-0"}', values: 1x60}
+      - {series: 'kvorum_tls_certificate_unusable{namespace="db", job="good", pod="k-0"}', values: 0 0 0 1 0x60}
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: KvorumCertificateUnusable
+        exp_alerts: []
+      - eval_time: 3m
+        alertname: KvorumCertificateUnusable
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0}
+            exp_annotations:
+              summary: the certificate files of kvorum are unusable
+              description: "k-0 in db/bad has unusable certificate files; restart no node until they are replaced."
+              runbook_url: docs/operations/runbooks.md#kvorumcertificateunusable
+
   # KvorumLimitNear: More than 80 % of the leases, on all nodes; exactly 80 %; many for a moment.
   - interval: 1m
     input_series:
