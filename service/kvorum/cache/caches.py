@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from itertools import islice
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cache.cache import Cache
@@ -40,6 +41,8 @@ SWEPT_KEYS: Final = 500
 
 _STORING: Final = frozenset({Kind.SET, Kind.ADD, Kind.INCREMENT_OR_ADD})
 """These kinds can make an entry, so they make their cache and set its budget."""
+
+_due_of: Final = attrgetter("table.due")
 
 
 class Caches:
@@ -208,18 +211,25 @@ class Caches:
         return True
 
     def sweep(self, now: float) -> None:
-        """Look at the next few entries, and delete those that have expired."""
+        """Look at the next few entries of the caches in which one is due, and delete those that have expired."""
         looked_at = 0
         for cache, table, address in islice(self._sweep, SWEPT_KEYS):
             deadline = table.deadline_of(address)
             if deadline <= now and deadline <= (cache.test_date or now):
                 table.drop(address)
+            elif deadline < table.due:
+                table.due = deadline
             looked_at += 1
-        if looked_at < SWEPT_KEYS:
-            self._sweep = self._all_entries()
+        if looked_at < SWEPT_KEYS and min(map(_due_of, self.by_name.values()), default=math.inf) <= now:
+            self._sweep = self._entries_to_sweep(now)
 
-    def _all_entries(self) -> Iterator[tuple[Cache, Table, int]]:
-        for cache in [cache for cache in self.by_name.values() if cache.table.entries]:
-            table = cache.table
+    def _entries_to_sweep(self, now: float) -> Iterator[tuple[Cache, Table, int]]:
+        for cache in [*self.by_name.values()]:
+            table, due = cache.table, cache.table.due
+            if due > min(now, cache.test_date or now):
+                continue
+            table.due = math.inf
             for address in table.walk():
                 yield cache, table, address
+            if not table.is_walked:
+                table.due = min(table.due, due)

@@ -32,6 +32,9 @@ if TYPE_CHECKING:
 ENTRY_BYTES: Final = 256
 """What an entry counts beside its key and its value: its head, its buckets, and room for garbage."""
 
+_WALK_STEPS_PER_ENTRY: Final = 2
+"""An entry that is used during a walk comes up again. With these steps, a walk catches up with all but heavy use."""
+
 _HEAD: Final = struct.Struct(f"={DEADLINE}qd")
 
 
@@ -63,6 +66,8 @@ class Table:
         self.bytes = 0
         self.oldest = 0
         """The address of the entry to evict next."""
+        self.due = math.inf
+        """No entry ends before this time. While the sweep walks this table, it finds the time anew."""
         self._newest = 0
         self._walked_next = 0
         self._pool = pool
@@ -128,6 +133,8 @@ class Table:
 
     def put(self, key: bytes, value: bytes, deadline: float) -> None:
         """Write an entry, as the last one to be evicted. A value of the same size is overwritten in place."""
+        if deadline < self.due:  # noqa: PLR1730 - min() takes several times as long
+            self.due = deadline
         address = self._index.find(key)
         if address:
             segment, offset = self._segments[address >> OFFSET_BITS], address & OFFSET_MASK
@@ -209,9 +216,14 @@ class Table:
     def walk(self) -> Iterator[int]:
         """The address of each entry that is not used meanwhile, and of some others. One walk runs at a time."""
         self._walked_next = self.oldest
-        for _ in range(self.entries):
+        for _ in range(_WALK_STEPS_PER_ENTRY * self.entries):
             address = self._walked_next
             if not address:
                 return
             self._walked_next = self._segments[address >> OFFSET_BITS].words[(address & OFFSET_MASK) + NEWER]
             yield address
+
+    @property
+    def is_walked(self) -> bool:
+        """Whether the latest walk has reached the newest entry, and so has missed none."""
+        return not self._walked_next
