@@ -15,6 +15,9 @@ USERS: Final = 200
 PRODUCTS: Final = 200
 FRAGMENTS: Final = 4
 LARGE_KEYS: Final = 20
+BATCHES: Final = 6
+BATCH_KEYS: Final = 3
+SINGLE_SETS: Final = 4
 THROTTLE_S: Final = 60
 THROTTLE_TIMES_MAX: Final = 30
 KVORUM: Final = "kvorum_client.backends.django"
@@ -62,6 +65,7 @@ class Site:
         self.calls = {
             "page": self.page,
             "reading-page": self.reading_page,
+            "page-many": self.page_many,
             "get": self.get,
             "set-2k": self.set_2k,
             "set-100k": self.set_100k,
@@ -84,10 +88,13 @@ class Site:
         entries |= {f"product:{number}": MEDIUM for number in range(PRODUCTS)}
         self.cache.set_many(entries, None)
 
+    def _product(self) -> str:
+        """A tenth of the products gets nearly half of the calls."""
+        return f"product:{int(PRODUCTS * self._chance.random() ** 3)}"
+
     def get(self) -> None:
-        """Read a product of 2 kB. A tenth of the products gets nearly half of the reads."""
-        product = int(PRODUCTS * self._chance.random() ** 3)
-        assert self.cache.get(f"product:{product}") == MEDIUM
+        """Read a product of 2 kB."""
+        assert self.cache.get(self._product()) == MEDIUM
 
     def set_2k(self) -> None:
         """Write a new key."""
@@ -113,6 +120,16 @@ class Site:
         self._seven_hits(user)
         self.get()
         signals.request_finished.send(None)
+
+    def page_many(self) -> None:
+        """The mix of a CMS: a reading page, batches that are read and written back, and single sets."""
+        self.reading_page()
+        for _ in range(BATCHES):
+            batch = {f"product:{number}": MEDIUM for number in self._chance.sample(range(PRODUCTS), BATCH_KEYS)}
+            assert self.cache.get_many([*batch]) == batch
+            self.cache.set_many(batch, None)
+        for _ in range(SINGLE_SETS):
+            self.cache.set(self._product(), MEDIUM, None)
 
     def _begin_page(self) -> int:
         signals.request_started.send(None)

@@ -1,25 +1,32 @@
 """
 A Django site's calls on kvorum's two caches, beside Django's RedisCache on one plain Redis, in alternating rounds.
 
-    make cache-speed                                                       # everything, in about three minutes
+    make cache-speed                                                       # everything, in about four minutes
     make cache-speed TRIAL="--calls page --sides memory --processes 1"     # one figure
+    make cache-speed TRIAL="--delay-ms 0.5 --processes 1"                  # with an imitated network
 
 A page loads a session, passes a throttle, and makes eight gets, of which one misses and is set. A reading page has no
-throttle and no miss. kvorum has three nodes. Redis always takes part, and needs `redis-server` on PATH.
+throttle and no miss. `page-many` is a reading page with six `get_many`, six `set_many` and four `set`.
+
+kvorum has three nodes. Redis always takes part, and needs `redis-server` on PATH.
 """
 
 import itertools
 import multiprocessing
+import os
 import statistics
 import time
 from concurrent.futures import ProcessPoolExecutor
 from functools import partial
 from importlib import metadata
+from pathlib import Path
 from typing import Any, Final, NamedTuple
+from unittest.mock import patch
 
 from bench import guards
 from bench.cache_site import Site, on_kvorum, on_redis
 from bench.clusters import BenchError, Cluster, Kvorum, Redis
+from bench.generator import compiled
 from bench.runner import Harness, Parser, Ratio, alternate
 
 CALLS: Final = tuple(guards.CACHE_RATES)
@@ -114,6 +121,11 @@ def compare(harness: Harness, sides: dict[str, Side], call: str, processes: int)
         ratio = "" if name == "redis" else Ratio.of(rates[name], rates["redis"])
         print(f"{title:18}{name:9}{rate:9,.0f}{site_cpu_ms:10.3f}{servers_cpu_ms:12.3f}  {ratio}", flush=True)
     ratios = {name: harness.ratio(f"{title}, {name} / Redis", rates[name], rates["redis"]) for name in options.sides}
+    if options.delay_ms:
+        quickest_call_ms = 1000 * processes / max(map(max, rates.values()))
+        if quickest_call_ms < 2 * options.delay_ms:
+            raise BenchError("a call took less than a round trip: is Python or redis-server linked statically?")
+        return  # the guards are for loopback
     if "memory" in sides:
         harness.verdicts.append(guards.CACHE_RATES[call].judge(f"{title}: memory / Redis", ratios["memory"]))
     if call == "page" and sides.keys() >= {*SIDES}:
@@ -129,6 +141,14 @@ def add_options(parser: Parser) -> None:
     parser.numbers("--processes", [1, 4], "of the site")
     parser.number("--seconds", 1.0, "of each side in a round")
     parser.number("--rounds", 5)
+    parser.number("--delay-ms", 0.0, "imitate a network that takes so long each way; needs a C compiler", zero=True)
+
+
+def _imitate_network(harness: Harness) -> None:
+    """Delay what every process receives that starts from now on."""
+    source, delay = Path(__file__).with_name("slow_network.c"), f"-DDELAY_MS={harness.options.delay_ms}"
+    library = compiled(source, harness.folder / "slow_network.so", "-shared", "-fPIC", delay)
+    harness.enter(patch.dict(os.environ, LD_PRELOAD=str(library)))
 
 
 def run(harness: Harness) -> None:
@@ -137,6 +157,8 @@ def run(harness: Harness) -> None:
     print(
         f"Django {metadata.version('django')}, redis {metadata.version('redis')}, hiredis {metadata.version('hiredis')}"
     )
+    if options.delay_ms:
+        _imitate_network(harness)
     cluster = harness.enter(Kvorum(harness.folder))
     redis = harness.enter(Redis(harness.folder, nodes=1, durable=False))
     sides = {"redis": Side(harness, redis, on_redis(f"redis://{redis.leader}/0"))}
