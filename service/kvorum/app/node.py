@@ -523,6 +523,7 @@ class Node:
                 for member in report.members
             ],
             "checks": dict(self.consensus.status.readiness()),
+            "stopping": self.consensus.standing.stops_soon,
             **self._backups.status(),
             **restored_from(self.stores.engine, self.consensus.standing.cluster_id),
             **self.cluster.status(),

@@ -54,6 +54,7 @@ _FROM_PAGES: Final = (
     "membership",
     "read_consistency",
     "restored_from",
+    "stopping",
     "waits_for",
     "refused_by",
     "called_from_cluster",
@@ -127,7 +128,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     for line in () if like_first_release() else facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
-    for line in _sick_lines(nodes):
+    for line in (*_sick_lines(nodes), *_stopping_lines(pages)):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     if problem is not None:
         console().print(problem, style="red", markup=False)
@@ -150,6 +151,18 @@ def _sick_lines(nodes: Sequence[Node]) -> Iterator[str]:
             name = f"node {member.node_id} at {member.kv_endpoint}"
             text = describe_sickness(name, member.sickness, aside=member.aside)
             yield text if isinstance(node.answer, NodeStatus) else f"{text} Its peers say so."
+
+
+def _stopping_lines(pages: Pages) -> Iterator[str]:
+    stopping = {page["node_id"]: page.get("kubernetes", {}) for page in pages.values() if page.get("stopping")}
+    for node_id, pod in stopping.items():
+        if missing := ", ".join(pod.get("missing_pods", ())):
+            yield (
+                f"node {node_id} is stopping, but the quorum needs it. "
+                f"Bring pod {missing} back before {pod['stop_deadline']}: then node {node_id} stops anyway"
+            )
+        else:
+            yield f"node {node_id} is stopping"
 
 
 def _replaced_lines(nodes: Sequence[Node], leader: NodeStatus) -> Iterator[str]:
@@ -185,9 +198,13 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
     table = Table(title=None)
     for heading in ("endpoint", "node", "role", "term", "leader", "commit", "applied", "behind", "uptime", "version"):
         table.add_column(heading, justify="left" if heading in {"endpoint", "role", "version"} else "right")
-    problems, beyond = [], _beyond_tunnel(nodes)
+    stopping = {endpoint for endpoint, page in pages.items() if page.get("stopping")}
+    problems, beyond = [], _beyond_tunnel(nodes) - stopping
     for node in nodes:
         answer, number = node.answer, "" if node.node_id is None else str(node.node_id)
+        if node.endpoint in stopping and not isinstance(answer, NodeStatus):  # its client port has closed
+            table.add_row(node.endpoint, number, "[yellow]stopping[/yellow]", *[""] * 7)
+            continue
         if node.endpoint in beyond:
             table.add_row(node.endpoint, number, "in contact", *[""] * 7)
             continue

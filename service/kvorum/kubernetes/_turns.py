@@ -28,6 +28,10 @@ class PodState:
     serves: bool = False
     """It is Ready, and has not been deleted."""
     deleted_at: float | None = None
+    killed_at: float | None = None
+    """The end of a deleted pod's grace period."""
+    uid: str | None = None
+    """None if the pod is missing."""
 
 
 class Seat(Protocol):

@@ -144,11 +144,13 @@ def _pod_state(pod: Mapping[str, Any] | None) -> PodState:
     if pod is None:
         return PodState()
     metadata = pod["metadata"]
-    if killed_at := metadata.get("deletionTimestamp"):  # that is the end of the grace period
+    uid = metadata.get("uid")
+    if end_of_grace := metadata.get("deletionTimestamp"):
+        killed_at = datetime.fromisoformat(end_of_grace).timestamp()
         grace_s = int(metadata.get("deletionGracePeriodSeconds") or 0)
-        return PodState(deleted_at=datetime.fromisoformat(killed_at).timestamp() - grace_s)
+        return PodState(deleted_at=killed_at - grace_s, killed_at=killed_at, uid=uid)
     conditions = dict(pod.get("status") or {}).get("conditions") or []
-    return PodState(serves=any((each["type"], each["status"]) == ("Ready", "True") for each in conditions))
+    return PodState(serves=any((each["type"], each["status"]) == ("Ready", "True") for each in conditions), uid=uid)
 
 
 def _places(pod: Mapping[str, Any]) -> dict[str, str]:

@@ -17,6 +17,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from enum import StrEnum
 from functools import partial
+from http import HTTPStatus
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import urlsplit
@@ -63,6 +64,10 @@ class Failure(Exception):  # noqa: N818 - an answer like any other; raised in th
 
     def __init__(self, reason: str, text: str) -> None:
         self.reason, self.text = reason, text
+
+
+class _TokenRefused(Failure):
+    """The API server does not accept the token at all, whatever the Role allows."""
 
 
 class Client:
@@ -170,7 +175,8 @@ class Client:
                 self._client = None  # the CA may have been replaced, and a TLS context never forgets a CA
             raise Failure(Reason.UNREACHABLE, str(error)) from error
         if not 200 <= response.status < 300:
-            raise Failure(_reason(response.status), f"HTTP {response.status}: {_message(content)}")
+            kind = _TokenRefused if response.status == HTTPStatus.UNAUTHORIZED else Failure
+            raise kind(_reason(response.status), f"HTTP {response.status}: {_message(content)}")
         document = json.loads(content)
         if not isinstance(document, dict):
             msg = "no JSON object"

@@ -127,6 +127,8 @@ class Situation:
     auto_join: bool = True
     auto_leave: bool = True
     remove_after_s: float = 60.0
+    pod_gone: bool = False
+    """The object of this node's own pod was removed or replaced."""
 
     def has_seat(self, node_id: NodeId) -> bool:
         """Whether a node is a member."""
@@ -152,6 +154,8 @@ class Decision:
     reason: str
     step: Step = Step.WAIT
     node_id: NodeId | None = None
+    missing: tuple[NodeId, ...] = ()
+    """The wanted voters for which a stopping node waits. Unwanted voters leave in turn, which is no trouble."""
 
 
 def decide(situation: Situation) -> Decision:
@@ -247,6 +251,9 @@ def _stop(s: Situation, stopping_s: float) -> Decision:
 
 def _stop_at_size(s: Situation, intent: Intent) -> Decision:
     """The same, once the size has been read after the signal."""
+    if s.pod_gone:
+        heir = find_heir(s.own, intent, s.seats) if s.leads else None
+        return Decision(ScaleState.UNKNOWN, "this pod is gone, and a successor needs its volume", Step.STOP, heir)
     if not intent.counts:
         return replace(_at_rest(intent), step=Step.STOP)
     return _clear_seat(s, intent) or (_restart(s, intent) if intent.wants(s.own) else _leave(s, intent))
@@ -274,7 +281,8 @@ def _restart(s: Situation, intent: Intent) -> Decision:
         serving = [seat for seat in s.seats if seat.pod and seat.pod.serves]
         heir = find_heir(s.own, intent, serving) if s.leads else None
         step = Step.WAIT if heir is None else Step.HAND_OVER
-        return Decision(ScaleState.STEADY, f"a restart, but {_needed_for(awaited)}", step, heir)
+        missing = tuple(filter(intent.wants, awaited))
+        return Decision(ScaleState.STEADY, f"a restart, but {_needed_for(awaited)}", step, heir, missing)
     heir = find_heir(s.own, intent, s.seats) if s.leads else None
     return Decision(ScaleState.STEADY, f"a restart: ordinal {s.own} is wanted", Step.STOP, heir)
 
@@ -292,7 +300,8 @@ def _leave(s: Situation, intent: Intent) -> Decision:
                 ScaleState.LEAVING, "none of the wanted pods is a member yet: this node must first pass its data on"
             )
         if awaited := awaited_by_leaver(s.own, s.seats):
-            return Decision(ScaleState.LEAVING, f"{reason}, but {_needed_for(awaited)}")
+            missing = tuple(filter(intent.wants, awaited))
+            return Decision(ScaleState.LEAVING, f"{reason}, but {_needed_for(awaited)}", missing=missing)
         return Decision(ScaleState.LEAVING, reason, Step.LEAVE)
     heir = find_heir(s.own, intent, s.seats)
     if heir is not None:

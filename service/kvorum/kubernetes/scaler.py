@@ -10,6 +10,7 @@ cluster formed here, so that no two steps interfere.
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -21,6 +22,7 @@ from kvorum.cluster.changes import MEMBERS_MAX, Action, Change
 from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
+from kvorum.kubernetes._own_pod import OwnPod
 from kvorum.kubernetes._places import Places, placement_metrics
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.decision import (
@@ -135,6 +137,7 @@ class Scaler:
         """Whether the pods of silent surplus members are gone."""
         self._pod_states: dict[NodeId, PodState] = {}
         """Of the voters, while this pod is stopping."""
+        self._own_pod = OwnPod()
         self._absences: dict[NodeId, Absence] = {}
         self._last: Decision = Decision(ScaleState.UNKNOWN, "nothing was read yet")
         has_record = api is not None and self._settings.genesis_config_map is not None
@@ -167,7 +170,7 @@ class Scaler:
         """
         Find out whether this stopping pod is to leave the cluster, and if so leave; it goes on voting meanwhile.
 
-        Also a restart waits here, while the quorum needs this node.
+        Also a restart waits here, while the quorum needs this node. A pod whose object is gone waits for nothing.
 
         Returns:
             True if the cluster has removed this node; False for a restart, or if the removal took too long.
@@ -178,6 +181,7 @@ class Scaler:
         if self._task is None or self._task.done():
             return False
         self._stopping_at = self._clock()
+        self._own_pod.end_by(time.time() + LEAVE_S)
         self._wake.set()
         await asyncio.wait((self._left,), timeout=LEAVE_S)
         if self._left.done():
@@ -223,6 +227,7 @@ class Scaler:
             return
         decision = decide(self._situation())
         self._note(decision)
+        self._warn_of_wait()
         await self._perform(decision)
         if self._api is not None:
             if self._stopping_at is None:
@@ -247,7 +252,9 @@ class Scaler:
     async def _look(self) -> None:
         """Read the wanted size, and whether the pods of silent surplus members are gone."""
         api, asked_at = self._api, self._clock()
-        intent = self._checked(_SIZE, self._read_file() if api is None else await api.read_statefulset())
+        answer = self._read_file() if api is None else await api.read_statefulset()
+        self._own_pod.note_answer(answer)
+        intent = self._checked(_SIZE, answer)
         if intent is None:
             self._failures += 1
         else:
@@ -265,17 +272,26 @@ class Scaler:
         self._absences = watch_absences(self._absences, self._seats(), self._intent, self._clock()) if leads else {}
 
     async def _read_pod_states(self) -> dict[NodeId, PodState]:
-        """Those of all voters, if this pod is stopping and the API answers; otherwise none."""
+        """None of them, unless the API answers every call."""
         api = self._api
-        if api is None or self._stopping_at is None or self._failures:
+        if api is None or self._failures:
             return {}
         states = {}
-        for node_id in [seat.node_id for seat in self._seats() if seat.voter]:
+        for node_id in self._pods_to_read():
             state = self._checked(_POD, await api.read_pod_state(self._pod.name_of(node_id)))
             if state is None:
                 return {}
+            if node_id == self._pod.ordinal:
+                self._own_pod.note_state(state)
             states[node_id] = state
         return states
+
+    def _pods_to_read(self) -> list[NodeId]:
+        """A stopping pod reads itself and all voters. A running pod reads itself once, to learn its uid."""
+        own = self._pod.ordinal
+        if self._stopping_at is None:
+            return [own] if self._own_pod.uid is None else []
+        return [own, *(seat.node_id for seat in self._seats() if seat.voter and seat.node_id != own)]
 
     async def _look_at_places(self, api: KubernetesApi) -> None:
         if not self._failures:
@@ -346,6 +362,7 @@ class Scaler:
             auto_join=self._settings.auto_join,
             auto_leave=self._settings.auto_leave,
             remove_after_s=self._settings.remove_after_seconds,
+            pod_gone=self._own_pod.is_gone,
         )
 
     # --- doing ---
@@ -376,6 +393,18 @@ class Scaler:
         if decision.step == Step.LEAVE != last.step:
             self.events.add("MemberLeaves", f"node {self._pod.ordinal}: {decision.reason}")
         self._last = decision
+
+    def _warn_of_wait(self) -> None:
+        """Called in every round: `Events` leaves out repetitions, and takes an Event again that could not be sent."""
+        if missing := ", ".join(self._missing_pods()):
+            text = (
+                f"pod {self._pod.name} is stopping, but the quorum needs it while {missing} is down or stopping. "
+                f"Bring {missing} back before {self._own_pod.deadline}: then {self._pod.name} stops anyway"
+            )
+            self.events.add("QuorumNeedsPod", text, warning=True)
+
+    def _missing_pods(self) -> list[str]:
+        return [self._pod.name_of(node_id) for node_id in self._last.missing]
 
     def _is_news(self, decision: Decision) -> bool:
         """A stopping pod also logs each new reason for waiting."""
@@ -491,6 +520,8 @@ class Scaler:
             "read_age_s": None if intent is None else round(self._clock() - self._read_at, 1),
             "state": self._last.state,
             "reason": self._last.reason,
+            "stop_deadline": self._own_pod.deadline,
+            "missing_pods": self._missing_pods(),
             "surplus_members": sorted(seat.node_id for seat in find_surplus(intent, self._seats())),
             "api": "off" if self._api is None else self._complaints.get(_SIZE, "ok"),
             "placement": self._places.placement(),

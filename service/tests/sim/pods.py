@@ -123,10 +123,11 @@ class StatefulSet:
         return set(self.intent().ordinals()) if not self.deleting and not self.gone else set()
 
     def pod_state(self, ordinal):
+        uid = f"pod-{ordinal}" if ordinal in self.present else None
         if ordinal in self._deleted_at:
-            return PodState(deleted_at=self._deleted_at[ordinal])
+            return PodState(deleted_at=self._deleted_at[ordinal], uid=uid)
         process = self.world.process(ordinal)
-        return PodState(serves=process is not None and self._is_ready(process))
+        return PodState(serves=process is not None and self._is_ready(process), uid=uid)
 
     def _is_ready(self, process):
         return all(passes for _, passes in process.consensus.status.readiness())

@@ -248,7 +248,8 @@ def test_restart_does_not_wait_without_a_leader(cut_off) -> None:
 
     async def story():
         await grown(pods)
-        pods.pod_state = lambda ordinal: PodState(deleted_at=0) if ordinal == 1 else PodState(serves=True)
+        real_state = pods.pod_state
+        pods.pod_state = lambda ordinal: real_state(ordinal) if ordinal == 1 else PodState(serves=True)
         for other in (0, 2):
             if cut_off:
                 pods.world.cut(1, other)

@@ -208,7 +208,7 @@ async def test_api_tells_whether_a_pod_serves_and_when_it_was_deleted(api, serve
 
     states = [await api.read_pod_state(f"kv-{ordinal}") for ordinal in range(4)]
 
-    assert states == [PodState(serves=True), PodState(deleted_at=480), PodState(), PodState()]
+    assert states == [PodState(serves=True), PodState(deleted_at=480, killed_at=600), PodState(), PodState()]
 
 
 async def test_api_does_not_take_forbidden_for_absent(api, server) -> None:
