@@ -9,6 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kvorum.backup._links import file_behind
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.streams import as_pieces
 from kvorum.storage.data_directory import sync_directory
@@ -103,23 +104,28 @@ class Directory:
             yield from as_pieces(file)
 
     def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
-        """See `Folder`."""
+        """See `Folder`. Of a symbolic link, the target is replaced."""
         with self._failing(name, "written"):
-            for old in self.path.glob(f".*{_PART_SUFFIX}"):
+            path = file_behind(self.path / name) if replace else self.path / name
+        self._write(name, path, pieces, replace=replace)
+
+    def _write(self, name: str, path: Path, pieces: Iterable[bytes], *, replace: bool) -> None:
+        with self._failing(name, "written"):
+            for old in path.parent.glob(f".*{_PART_SUFFIX}"):
                 with suppress(OSError):
                     if time.time() - old.stat().st_mtime > _ABANDONED_S:
                         old.unlink()
-            descriptor, part = tempfile.mkstemp(_PART_SUFFIX, ".", self.path)
+            descriptor, part = tempfile.mkstemp(_PART_SUFFIX, ".", path.parent)
             try:
                 with os.fdopen(descriptor, "wb") as file:
                     file.writelines(pieces)
                     file.flush()
                     os.fsync(descriptor)
                 if replace or not self._linked(part, name):
-                    Path(part).replace(self.path / name)
+                    Path(part).replace(path)
             finally:
                 Path(part).unlink(missing_ok=True)
-            sync_directory(self.path)
+            sync_directory(path.parent)
 
     def delete(self, *names: str) -> None:
         """See `Folder`."""
@@ -140,7 +146,7 @@ class Directory:
     def put(self, name: str, data: bytes) -> None:
         """See `Folder`."""
         self.create()
-        self.write(name, [data], replace=True)
+        self._write(name, self.path / name, [data], replace=True)
 
     def prune(self) -> None:
         """See `Folder`."""

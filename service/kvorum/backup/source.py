@@ -6,6 +6,7 @@ import os
 import sys
 from contextlib import closing, contextmanager, nullcontext, suppress
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.backup.age import WrongKeyError, read_identities
@@ -20,6 +21,7 @@ from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
 from kvorum.backup.tail import Tail, find_tail
 from kvorum.config.moment import show_time
+from kvorum.core._packed import HEAD_BYTES, packing_of
 
 if TYPE_CHECKING:
     import io
@@ -90,17 +92,20 @@ class Backup:
             yield from self._chunks(advanced)
 
     def _chunks(self, advanced: Callable[[int], None]) -> Generator[bytes, None, None]:
-        check = FileCheck()
+        check, head = FileCheck(), b""
         try:
             with closing(opened(self._counted(advanced), self._identities)) as plain:
-                yield from verified_chunks(read_chunks(as_file(plain)), check)
+                while len(head) < HEAD_BYTES and (piece := next(plain, None)) is not None:
+                    head += piece
+                yield from verified_chunks(read_chunks(as_file(chain([head], plain))), check)
         except PlaceError:
             raise
         except WrongKeyError as problem:
             message = f"{self.name} cannot be opened: {problem}"
             raise WrongKeyError(message) from problem
         except NoSnapshotError as problem:
-            message = f"{self.name} is not a kvorum snapshot"
+            kind = packing_of(head)
+            message = f"{self.name} is {kind}; unpack it first" if kind else f"{self.name} is not a kvorum snapshot"
             raise SnapshotFileError(message) from problem
         except SnapshotFileError as problem:
             message = f"{self.name} is not a whole snapshot: {problem}"

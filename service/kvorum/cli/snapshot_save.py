@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shlex
 import sys
@@ -21,6 +22,7 @@ from kvorum.admin.backup_reports import (
 )
 from kvorum.admin.client import AdminError
 from kvorum.archiver.nodes import Nodes, set_back
+from kvorum.backup._links import file_behind
 from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
@@ -320,7 +322,9 @@ def must_be_writable(path: Path, *, force: bool, or_else: str = ", or end with /
     """End the command unless a new file may get this name."""
     if path.is_dir():
         usage_error(f"{path} is a directory; give the name of a file in it{or_else}")
-    if path.exists() and not path.is_file():
-        usage_error(f"{path} is no regular file, and would be replaced by one; give another name, or - for a pipe")
-    if path.exists() and not force:
+    try:
+        file_behind(path)
+    except OSError as problem:
+        usage_error(f"{path} cannot be written: {problem.strerror}; give another name, or - for a pipe")
+    if os.path.lexists(path) and not force:
         usage_error(str(name_is_taken(str(path))))

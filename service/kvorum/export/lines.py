@@ -12,6 +12,7 @@ import re
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
+from kvorum.core._packed import HEAD_BYTES, packing_of
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client._api.past import UNKNOWN, Row
 from kvorum_client.database._aio.codecs import JsonCodec
@@ -33,12 +34,6 @@ _LONG_NUMBER: Final = re.compile(rb"\d{16}")
 _KEYS: Final = frozenset({"key", "key_base64"})
 _VALUES: Final = frozenset({"value", "text", "base64", "deleted"})
 _FIELDS: Final = _KEYS | _VALUES | {"ttl"}
-_PACKED: Final = {
-    b"\x1f\x8b": "compressed with gzip",
-    b"\x28\xb5\x2f\xfd": "compressed with zstd",
-    b"PK\x03\x04": "a zip archive",
-    b"age-encryption": "encrypted with age",
-}
 
 
 class LineError(ValueError):
@@ -107,11 +102,10 @@ class Reader:
     """The rows of one export or several, or of lines that somebody has written."""
 
     def __init__(self, file: io.BufferedReader) -> None:
-        head = file.peek(16)
-        for magic, kind in _PACKED.items():
-            if head.startswith(magic):
-                msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
-                raise LineError(msg)
+        head = file.peek(HEAD_BYTES)
+        if kind := packing_of(head):
+            msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
+            raise LineError(msg)
         is_wide = head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
         self._text: IO[str] = io.TextIOWrapper(file, "utf-16" if is_wide else "utf-8", "surrogateescape")
         self.number = 0

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import io
 import random
+import shutil
 from http.client import IncompleteRead
 from typing import TYPE_CHECKING
 
 import pytest
+from typer.testing import CliRunner
 
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.source import find_backup
+from kvorum.cli.commands import app
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import Manifest
@@ -115,3 +118,50 @@ def test_snapshot_file_that_is_something_else_is_said_to_be_none(tmp_path: Path)
     path.write_text("[deployment]\nreplica_endpoints = []\n")
     with pytest.raises(SnapshotFileError, match=r"kvorum\.toml is not a kvorum snapshot$"):
         verify_file(path, lambda _: None)
+
+
+@pytest.mark.parametrize(
+    ("form", "named"),
+    [("gztar", "gzip"), ("bztar", "bzip2"), ("xztar", "xz"), ("tar", "tar archive"), ("zip", "zip archive")],
+)
+def test_a_packed_backup_is_named_as_that(stream, tmp_path, form, named):
+    """Its owner must not think that the backup is lost."""
+    (tmp_path / "one").write_bytes(stream)
+    packed = shutil.make_archive(str(tmp_path / "packed"), form, tmp_path, "one")
+
+    with pytest.raises(SnapshotFileError, match=f" {named}; unpack it first"):
+        verify_file(packed, lambda _: None)
+
+
+@pytest.mark.parametrize("target_exists", [True, False])
+def test_a_backup_replaces_the_target_of_links(stream, tmp_path, target_exists):
+    """Each link is relative to its own directory, and stays."""
+    (volume := tmp_path / "volume").mkdir()
+    (tmp_path / "latest").symlink_to("volume/current")
+    (volume / "current").symlink_to("one")
+    if target_exists:
+        (volume / "one").write_bytes(b"old")
+
+    write_file(tmp_path / "latest", read_chunks(io.BytesIO(stream)), lambda *_: None)
+
+    assert (volume / "one").read_bytes() == stream
+    assert (tmp_path / "latest").resolve() == (volume / "one").resolve()
+
+
+@pytest.mark.parametrize("kind", ["stream", "loop"])
+@pytest.mark.parametrize("command", ["save", "export", "archive"])
+def test_a_link_that_leads_to_no_files_name_is_refused(tmp_path, command, kind):
+    """A stream stands for /dev/stdout, which the shell has redirected into a file."""
+    link = tmp_path / "link"
+    arguments = {
+        "save": ["snapshot", "save", "--force", "--from-directory", str(tmp_path)],
+        "export": ["export", "--force", "--url", "memory:"],
+        "archive": ["archive", "-", "--health-file"],
+    }
+    with (tmp_path / "output").open("wb") as output:
+        link.symlink_to(f"/dev/fd/{output.fileno()}" if kind == "stream" else link)
+        done = CliRunner().invoke(app, [*arguments[command], str(link)])
+
+    assert done.exit_code == 2
+    assert f"{link} cannot be written" in done.stderr
+    assert link.is_symlink()
