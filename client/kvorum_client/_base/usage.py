@@ -20,8 +20,8 @@ class Use(NamedTuple):
     part: str
     bodies: tuple[bytes, ...] = ()
     """Keys that seem to be of `QUEUES`, but belong to this part."""
-    body_in_value: Callable[[bytes], bytes] | None = None
-    """Finds such a key in this key's value."""
+    by_value: Callable[[bytes], Use] | None = None
+    """Gives the final answer, if that depends on the key's value."""
 
 
 class Home(NamedTuple):

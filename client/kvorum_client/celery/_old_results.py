@@ -12,6 +12,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._toolkit import Inspector
+from kvorum_client.celery import _replies
+from kvorum_client.celery._stored import SUBSPACE
+from kvorum_client.errors import PermissionDeniedError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -19,7 +22,7 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.database import AsyncDatabase
 
-RESULTS: Final = ("kvorum.celery", "result")
+RESULTS: Final = (SUBSPACE, "result")
 PAGE: Final = 1000
 UNPACKED_BYTES_MAX: Final = 64 << 20
 
@@ -92,6 +95,18 @@ async def purge(db: AsyncDatabase, before: float | None, global_keyprefix: str |
     for beginning in _name_beginnings(global_keyprefix):
         begin, end = db.space.range(prefix=(*RESULTS, beginning))
         total = _sum(total, await _purge_range(db, begin, end, before))
+    broker = db / global_keyprefix if global_keyprefix else db
+    with contextlib.suppress(PermissionDeniedError):  # the right to the back end's keys is enough for the command
+        total = _sum(total, await _purge_replies(broker, before))
+    return total
+
+
+async def _purge_replies(db: AsyncDatabase, before: float | None) -> Purged:
+    space, total = db.space / SUBSPACE, Purged()
+    cursor: bytes | None = space.range("queue")[0]
+    while cursor is not None:
+        deleted, newer, cursor = await db.client.run(partial(_replies.purge_page, space, cursor, before))
+        total = _sum(total, Purged(deleted, newer))
     return total
 
 

@@ -72,6 +72,12 @@ class Entry(NamedTuple):
         """Why the message is set aside when it is given back. Empty if it may wait."""
         return self.why or (f"{self.deaths} workers died while they held it" if self.deaths >= DEATHS_MAX else "")
 
+    @property
+    def body_keys(self) -> list[tuple[Any, ...]]:
+        """The keys of the body's parts. Only the messages of temporary queues have several."""
+        count = math.ceil(self.size / PART_BYTES) if self.ttl else 1
+        return [("body", self.id), *(("body", self.id, number) for number in range(1, count))]
+
     def before(self, version: int) -> Entry:
         """With a place before all that are sent after ``version``. Only a message of another cluster lacks one."""
         queue, priority, stamp = self.place
@@ -138,14 +144,13 @@ class Store:
         return self.space.pack((state, consumer, bool(entry.eta), *entry.place) if consumer else (state, *entry.place))
 
     def further_parts(self, entry: Entry) -> list[bytes]:
-        """The keys of a body's parts, except the first. Only the messages of temporary queues have any."""
-        count = math.ceil(entry.size / PART_BYTES) if entry.ttl else 1
-        return [self.space.pack(("body", entry.id, number)) for number in range(1, count)]
+        """The keys of a body's parts, except the first."""
+        return [self.space.pack(key) for key in entry.body_keys[1:]]
 
     def delete_body(self, entry: Entry) -> None:
         """Delete all its parts."""
-        for key in self.space.pack(("body", entry.id)), *self.further_parts(entry):
-            self.tr.delete(key)
+        for key in entry.body_keys:
+            self.tr.delete(self.space.pack(key))
 
     def put(self, entry: Entry, body: bytes) -> None:
         """Store a new message, with its body or the first part of it."""

@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import TYPE_CHECKING, Final
 
 import typer
 
+from kvorum.cli._selectors import selector
 from kvorum.cli.declare import Shared, command
-from kvorum.cli.notation import show_key
-from kvorum.cli.output import console, fail, note, print_json
+from kvorum.cli.output import fail, note, print_json, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.progress import progress
 from kvorum.cli.queues import WRONG_PATH
@@ -18,13 +17,11 @@ from kvorum.console import usage
 from kvorum.console.tree import Folder
 from kvorum_client import PermissionDeniedError
 from kvorum_client._api.inspection import Inspector
-from kvorum_client.tuples import pack
+from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
     from kvorum_client import KvorumClient
 
-PREFIXES_KEPT: Final = 1000
-"""While the count goes on, since a small prefix may still grow."""
 _URL: Final = url_option("Count the keys below the path of this URL. Default: all keys of the nodes in --endpoints.")
 
 
@@ -41,7 +38,8 @@ async def space(target: Target) -> None:
     A node reads all keys and values for this, but sends only the keys. The command needs the right to read them.
     """
     target.must_exist()
-    home = Folder(pack(tuple(target.address.path)) if target.address else b"")
+    url_space = Subspace(target.address.path) if target.address else None
+    home = Folder(url_space.prefix if url_space else b"")
     async with ProgramKeys(target).open() if target.address else target.client() as client:
         try:
             rows = await _measure(client, home)
@@ -50,9 +48,9 @@ async def space(target: Target) -> None:
         figures, _ = await Inspector(client).figures()
     stored, quota = figures.get("bytes"), figures.get("quota_bytes") or None
     if target.json:
-        print_json({"parts": [row._asdict() for row in rows], "store_bytes": stored, "quota_bytes": quota})
+        print_json({"parts": [row.shown() for row in rows], "store_bytes": stored, "quota_bytes": quota})
         return
-    _print_table(rows, usage.path_of(home.prefix))
+    _print_table(rows, url_space)
     if stored is not None:
         limit = f"{stored / quota:.0%} of the quota of {quota:,}" if quota else "and there is no quota"
         print(f"The store's files have {stored:,} bytes, {limit}. They are compressed, and also hold the history.")
@@ -65,43 +63,24 @@ async def _measure(client: KvorumClient, home: Folder) -> list[usage.Row]:
     with progress("measuring") as advance:
         while begin is not None:
             more, begin = await usage.step(inspector, home.prefix, begin, end)
-            rows = usage.added(rows + more, PREFIXES_KEPT)
+            rows = usage.added(rows + more, begin)
             advance(sum(row.bytes for row in more))
     if home.prefix and not rows:
         note(f"there is no key at this URL; {WRONG_PATH}")
-    return [row for row in usage.added(rows) if row.keys > 0]
+    return [row for row in rows if row.keys > 0]
 
 
-def _selector(row: usage.Row, rows: list[usage.Row], path: str) -> str:
-    """The column "select with". It offers no option that would select another part too."""
-    if row.part != usage.OTHER or row.where == usage.REST:
-        return ""
-    named = [other.where for other in rows if other.part != usage.OTHER]
-    if any(where.startswith(row.where.removesuffix("*")) for where in named):
-        return "(holds other parts too)"
-    return _option(row.where, path)
+def _print_table(rows: list[usage.Row], url_space: Subspace | None) -> None:
+    """No line is fitted to the terminal: the first half of a folded option would select other keys."""
+    from rich.cells import cell_len, set_cell_size
 
-
-def _option(where: str, path: str) -> str:
-    """The option of ``range`` and ``delete`` for a prefix below the URL's path; none for kvorum's own keys."""
-    name = where.removeprefix(f"{path}/") if path else where
-    has_escapes = "\\" in name
-    if has_escapes or name.startswith("kvorum."):
-        return ""
-    if name.endswith(usage.RAW):
-        return "" if path else f"--prefix {shlex.quote(name.removesuffix('*' + usage.RAW))} (without --url)"
-    option = "--text-prefix" if name.endswith("*") else "--prefix"
-    return f"{option} {shlex.quote(show_key(name[:-1]))}"
-
-
-def _print_table(rows: list[usage.Row], path: str) -> None:
-    from rich.table import Column, Table
-    from rich.text import Text
-
-    numbers = [Column(title, justify="right") for title in ("keys", "bytes", "share")]
-    table = Table("part", "where", *numbers, Column("select with", overflow="fold"), box=None, pad_edge=False)
     total = sum(row.bytes for row in rows)
+    lines = [("part", "where", "keys", "bytes", "share", "select with")]
     for row in rows:
         figures = f"{row.keys:,}", f"{row.bytes:,}", f"{row.bytes / total:.0%}"
-        table.add_row(row.part, Text(row.where), *figures, Text(_selector(row, rows, path)))
-    console().print(table)
+        lines.append((row.part, row.where, *figures, selector(row, rows, url_space)))
+    widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
+    for part, where, *numbers, option in lines:
+        left = map(set_cell_size, (part, where), widths)
+        right = map(str.rjust, numbers, widths[2:])
+        write_bytes("  ".join((*left, *right, option)).rstrip().encode() + b"\n")

@@ -19,4 +19,4 @@ async def measure(question: Question) -> dict[str, Any]:
     rows, following = await usage.step(question.inspector, folder.prefix, *spans[0])
     if following is None and len(spans) > 1:
         following = spans[1][0]
-    return {"rows": [row._asdict() for row in rows], "next": following and following.hex()}
+    return {"rows": [row.shown() for row in rows], "next": following and following.hex()}

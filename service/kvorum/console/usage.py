@@ -22,6 +22,7 @@ from kvorum_client.tasks._stored import usage as tasks
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
+    import builtins
     from collections.abc import Callable, Iterable
 
     from kvorum_client._api.inspection import Inspector
@@ -37,11 +38,12 @@ REST: Final = "(the rest)"
 RAW: Final = " (raw)"
 """Ends the label of keys that are no tuples."""
 
+_OF_OTHERS: Final = Use(OTHER)
 _OF_LOCKS: Final = Home(locks.LOCKS, lambda _: LOCKS)
 _HOMES: Final = {
     pack((home.name,)): home for home in (*backends.HOMES, celery.HOME, queues.HOME, tasks.HOME, _OF_LOCKS)
 }
-_HOME_NAME: Final = re.compile(rb"(?:%b)(?!\xff)" % b"|".join(map(re.escape, _HOMES)))
+_HOME_NAME: Final = re.compile(rb"(?:%b)(?=[^\xff])" % b"|".join(map(re.escape, _HOMES)))
 """Finds a home below any path. Before 0xff, a zero byte does not end its text."""
 _PREFIX: Final = re.compile(rb"\x02?[^\0-\x1f:/]{1,100}[:/]|\x02[^\0]{1,100}\0(?=[^\xff])")
 """Text up to the first colon or slash, or else the first string of a longer tuple."""
@@ -54,6 +56,12 @@ class Row(NamedTuple):
     where: str
     keys: int
     bytes: int
+    place: builtins.bytes = b""
+    """What all the keys begin with. Two places can have the same label ``where``."""
+
+    def shown(self) -> dict[str, object]:
+        """For JSON."""
+        return {"part": self.part, "where": self.where, "keys": self.keys, "bytes": self.bytes}
 
 
 def _use_of(key: bytes) -> tuple[Use, bytes, bytes] | None:
@@ -74,33 +82,39 @@ class _Tally:
         self._sums: dict[tuple[str, bytes], list[int]] = defaultdict(lambda: [0, 0])
         self._bodies: list[tuple[str, bytes, bytes]] = []
         """The part, home and key of what finished jobs store apart from their entries."""
-        self._letters: dict[bytes, tuple[str, bytes, bytes, Callable[[bytes], bytes]]] = {}
-        """The entries whose values name their bodies, each with its part, home and path."""
+        self._undecided: dict[bytes, tuple[Callable[[bytes], Use], bytes, bytes, int]] = {}
+        """The keys whose values tell their use, each with its path, home and size."""
 
-    def add(self, key: bytes, size: int) -> None:
+    def add(self, key: bytes, value_bytes: int) -> None:
+        size = len(key) + value_bytes
         if owned := _use_of(key):
-            use, path, place = owned
-            part = use.part
-            for body in use.bodies:
-                self._bodies.append((part, place, path + body))
-            if use.body_in_value:
-                self._letters[key] = part, place, path, use.body_in_value
+            use, path, home = owned
+            if use.by_value:
+                self._undecided[key] = use.by_value, path, home, size
+            else:
+                self._count(use, path, home, size)
         else:
             prefix = _PREFIX.match(key, len(self._start))
-            part, place = OTHER, key[: prefix.end()] if prefix else b""
-        sums = self._sums[part, place]
+            self._count(_OF_OTHERS, b"", key[: prefix.end()] if prefix else b"", size)
+
+    def _count(self, use: Use, path: bytes, place: bytes, size: int) -> None:
+        for body in use.bodies:
+            self._bodies.append((use.part, place, path + body))
+        sums = self._sums[use.part, place]
         sums[0] += 1
-        sums[1] += len(key) + size
+        sums[1] += size
+
+    async def count_undecided(self, inspector: Inspector) -> None:
+        keys = [*self._undecided]
+        while keys:
+            described = await inspector.describe(keys[:PAGE_KEYS])
+            for key, found in zip(keys, described, strict=False):
+                use_of, path, home, size = self._undecided[key]
+                self._count(use_of(found.value or b""), path, home, size)
+            del keys[: len(described)]
 
     async def move_bodies(self, inspector: Inspector) -> None:
         """The key of a body does not tell its job's state. So all bodies count for the queues, until this is done."""
-        letters = [*self._letters]
-        while letters:
-            described = await inspector.describe(letters[:PAGE_KEYS])
-            for key, found in zip(letters, described, strict=False):
-                part, home, path, body_in = self._letters[key]
-                self._bodies.append((part, home, path + body_in(found.value or b"")))
-            del letters[: len(described)]
         while self._bodies:
             sizes = await inspector.sizes([key for *_, key in self._bodies[:PAGE_KEYS]])
             for (part, home, key), size in zip(self._bodies, sizes, strict=False):
@@ -114,7 +128,9 @@ class _Tally:
             sums[1] += sign * size
 
     def rows(self) -> list[Row]:
-        return [Row(part, self._label(part, place), *sums) for (part, place), sums in self._sums.items()]
+        return [
+            Row(part, self._label(part, place), keys, size, place) for (part, place), (keys, size) in self._sums.items()
+        ]
 
     def _label(self, part: str, place: bytes) -> str:
         """Other keys are ``shop/cart/`` for the tuples that begin with "cart", and ``shop/user:*`` for a text."""
@@ -153,20 +169,26 @@ async def step(inspector: Inspector, start: bytes, begin: bytes, end: bytes) -> 
     for key, size in pairs:
         if following is None or key < following:
             tally.add(key, size)
+    await tally.count_undecided(inspector)
     await tally.move_bodies(inspector)
-    return added(tally.rows()), following
+    return added(tally.rows(), begin, following), following
 
 
-def added(rows: Iterable[Row], prefixes_max: int = PREFIXES_MAX) -> list[Row]:
-    """One row for each part and place, the largest first."""
-    sums: dict[tuple[str, str], Row] = {}
+def added(rows: Iterable[Row], *cuts: bytes | None) -> list[Row]:
+    """
+    One row for each part and place, the largest first. Small prefixes share a row.
+
+    The count was interrupted at the keys ``cuts``. Their prefixes keep their rows, because another step adds to them.
+    """
+    ordered = _summed(rows)
+    prefixes = [row for row in ordered if row.part == OTHER and row.place]
+    small = {row for row in prefixes[PREFIXES_MAX:] if not any(cut and cut.startswith(row.place) for cut in cuts)}
+    return _summed(row._replace(where=REST, place=b"") if row in small else row for row in ordered)
+
+
+def _summed(rows: Iterable[Row]) -> list[Row]:
+    sums: dict[tuple[str, bytes], Row] = {}
     for row in rows:
-        earlier = sums.get(row[:2], Row(row.part, row.where, 0, 0))
-        sums[row[:2]] = row._replace(keys=earlier.keys + row.keys, bytes=earlier.bytes + row.bytes)
-    ordered = sorted(sums.values(), key=lambda row: -row.bytes)
-    small = {*[row for row in ordered if row.part == OTHER and row.where != REST][prefixes_max:]}
-    return (
-        added((row._replace(where=REST) if row in small else row for row in ordered), prefixes_max)
-        if small
-        else ordered
-    )
+        earlier = sums.get((row.part, row.place), Row(row.part, row.where, 0, 0))
+        sums[row.part, row.place] = row._replace(keys=earlier.keys + row.keys, bytes=earlier.bytes + row.bytes)
+    return sorted(sums.values(), key=lambda row: -row.bytes)

@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from celery import Celery
+from celery.app.task import Context
 from typer.testing import CliRunner
 
 from kvorum.cli.commands import app as command
@@ -87,3 +88,19 @@ def test_an_unclear_age_deletes_nothing(url, arguments):
 
     assert "--older-than" in purge(url, *arguments, code=2)
     assert results.get_task_meta("a")["status"] == "SUCCESS"
+
+
+def test_unread_results_of_rpc_go_and_the_callers_queue_still_works(url):
+    """The task that waits in the broker stays."""
+    with Celery("shop", broker=url, backend="rpc://", set_as_current=False) as app:
+        call = app.send_task("shop.add")
+        request = Context(reply_to=app.backend.oid, correlation_id=call.id)
+        app.backend.store_result(call.id, "purged", "SUCCESS", request=request)
+
+        assert purge(url, "--older-than", "1h") == {"deleted": 0, "newer": 1, "undated": 0}
+        assert purge(url, "--all")["deleted"] == 1
+
+        assert call.state == "PENDING"
+        app.backend.store_result(call.id, "later", "SUCCESS", request=request)
+        assert call.result == "later"
+        assert app.control.purge() == 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from kvorum_client._toolkit import usage
@@ -16,6 +17,8 @@ SOCKETIO: Final = "socketio"
 _DJANGO_SESSION: Final = DJANGO_CACHE.pattern()
 _FLASK_HOME: Final = pack((FLASK_CACHE.subspace,))
 _FLASK_SESSIONS: Final = tuple(pack((kind, FLASK_CACHE.start)).removesuffix(b"\0") for kind in ("value", "chunks"))
+_MESSAGE: Final = re.compile(rb"(?:\x02(?:[^\0]++|\0\xff)*+\0){2}\x02(?:topic|queue|members?|done|spent)\0(?!\xff)")
+"""Three packed strings: the home, a prefix, and the kind of the key."""
 
 
 def _of_django_cache(key: bytes) -> usage.Use:
@@ -29,10 +32,7 @@ def _of_flask_cache(key: bytes) -> usage.Use:
 
 def _of_messages(key: bytes) -> usage.Use | None:
     """A program may well have a subspace "channels" of its own."""
-    match usage.below_home(key):
-        case (str(), "topic" | "queue" | "member" | "members" | "done" | "spent", *_):
-            return usage.MESSAGES
-    return None
+    return usage.MESSAGES if _MESSAGE.match(key) else None
 
 
 HOMES: Final = (

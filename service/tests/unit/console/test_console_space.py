@@ -2,8 +2,10 @@
 
 import asyncio
 import json
+import re
 import shlex
 import time
+import uuid
 from collections import Counter
 
 import pytest
@@ -14,9 +16,11 @@ from kvorum.cli.commands import app
 from kvorum.cli.notation import show_key
 from kvorum.console import usage
 from kvorum.testing import LocalCluster
+from kvorum_client import KvorumClient
 from kvorum_client.backends.values import Values
+from kvorum_client.celery import _replies
 from kvorum_client.tuples import pack
-from tests.support.stored_celery import broker
+from tests.support.stored_celery import broker, stamp
 from tests.unit.console.conftest import console
 
 pytestmark = pytest.mark.slow
@@ -209,3 +213,69 @@ async def test_a_step_that_ends_among_sessions_names_no_cookie(db, page, engine,
     assert (await sums(page, "keys")).total() == len(cookies)
     starts = [pack((*space, "value", stem + "15mmmm" + guess)).hex() for guess in ("a", "z")]
     assert await page.ask("space", **{"from": starts[0]}) == await page.ask("space", **{"from": starts[1]})
+
+
+async def test_every_offered_option_deletes_as_much_as_its_row_counts(node, monkeypatch):
+    """With odd keys, with a URL and without."""
+    monkeypatch.setattr(usage, "PREFIXES_MAX", 100)
+    names = ["cart", "-x", "--help", "a b ", "it's $HOME", "(1,)", "a\nb", "a\\nb", "a*", "茶", "[b]x", "x" * 90]
+    tuples = [*((name, 1) for name in names), ("cart",), ("cart\0", 1), ("user:1",), ("a\\b:1",)]
+    sessions = [(*path, "django-sessions", "", "value", "c") for path in (("a/b",), ("a", "b"), (" s",), (7,))]
+    mixed = [(" s", 1), ("django-cache", "value", "django.contrib.sessions.cachec"), ("django-cache", "value", "page")]
+    raw = [b"cartridge/1", b"user:1", b"-r/1", b"\xfe/1", b"\\xfe/1"]
+    keys = [*map(pack, tuples + sessions + mixed), *raw, b"\x02\xfe:1"]
+    offers = {("-e", node.endpoints[0]): 5, ("--url", node.url): 18, ("--url", f"{node.url}/a"): 1}
+
+    async with KvorumClient(node.endpoints) as client:
+        for target, expected in offers.items():
+            await asyncio.gather(*(client.set(key, b"1") for key in keys))
+            table = await asyncio.to_thread(command, *target)
+            rows = re.findall(r"(\d+) +(\d+) +\d+%  (--.*)", table.replace(" (without --url)", ""))
+            assert len(rows) == expected, table
+            for count, size, option in rows:
+                before = dict(await client.get_range())
+                await asyncio.to_thread(CliRunner().invoke, app, ["delete", *target, *shlex.split(option)])
+                gone = before.keys() - dict(await client.get_range())
+                assert (len(gone), sum(len(key) + 1 for key in gone)) == (int(count), int(size)), option
+
+
+async def test_a_prefix_that_several_steps_count_has_all_its_keys(db, page, url, monkeypatch):
+    """Its first and last keys are small beside the other prefixes of their steps."""
+    monkeypatch.setattr(usage, "STEP_PAGES", 1)
+    monkeypatch.setattr(usage, "PREFIXES_MAX", 1)
+    for name, count in ("a", 8), ("m", 17), ("z", 8):
+        await db.with_codec("bytes").set_many({(name, number): bytes(LARGE) for number in range(count)})
+
+    printed = json.loads(await asyncio.to_thread(command, "--url", url, "-o", "json"))
+
+    assert {row["where"]: row["keys"] for row in printed["parts"]} == {"m/": 17, "(the rest)": 16}
+    assert (await sums(page, "keys"))["other keys", "m/"] == 17
+
+
+async def test_unread_results_of_rpc_are_counted_and_purged(db, page, url, monkeypatch):
+    """Tasks stay, also in a queue with a caller's kind of name. So do the messages of other temporary queues."""
+    monkeypatch.setattr(_replies, "PAGE", 2)
+    caller, now = str(uuid.uuid3(uuid.NAMESPACE_OID, "caller")), time.time()
+
+    def message(number, queue=caller, at=1, size=1, ttl=600, task=""):
+        entry = json.dumps([f"r{number}", at, size, ttl, 0, task, "id", 0, False, ""]).encode()
+        return {
+            ("kvorum.celery", "queue", queue, 1, 0, stamp(number)): entry,
+            ("kvorum.celery", "body", f"r{number}"): b"x",
+        }
+
+    async def purge(*arguments):
+        done = await asyncio.to_thread(CliRunner().invoke, app, ["purge-results", "--url", url, *arguments])
+        return done.stdout
+
+    others = broker("0", now) | message(1, task="shop.add") | message(2, ttl=None) | message(3, queue="own")
+    in_two_parts = message(4, size=5 << 20) | {("kvorum.celery", "body", "r4", 1): b"x"}
+    results = in_two_parts | message(5) | message(6, at=now)
+    await db.with_codec("bytes").set_many(others | results)
+    await (db.with_codec("bytes") / "eu").set_many(message(7))
+
+    assert (await sums(page, "keys"))["results", "kvorum.celery"] == len(results)
+    assert (await purge("--older-than", "1h")).startswith("2 deleted; kept 1 newer")
+    assert await purge("--all", "--global-keyprefix", "eu") == "1 deleted\n"
+    assert await purge("--all") == "1 deleted\n"
+    assert {key for key, _ in await db.client.get_range()} == {*map(pack, others)}
