@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import hashlib
 import os
+import shlex
 import shutil
 import signal
 import subprocess
@@ -373,7 +374,7 @@ def _print_way_round(terminal: Console, cluster: LocalCluster) -> None:
         f"  kvorum tasks list --url {cluster.url}/shop",
         f"  kvorum verify --endpoints {endpoints}",
         f"  curl http://{first.http_endpoint}/metrics",
-        f"  kvorum wal inspect {first.data_directory}/log",
+        f"  kvorum wal inspect {shlex.quote(str(first.data_directory))}/log",
         "A little shop takes an order every five seconds, until the nodes stop.",
         f"Logs: {cluster.directory}/logs",
         f"Stop: kill {pids}; rm -r {cluster.directory}",
