@@ -21,6 +21,7 @@ import structlog
 import uvloop
 
 import kvorum
+from kvorum.app._signals import LOOK_S, take_signals
 from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
@@ -83,6 +84,21 @@ def _begin_log(settings: Settings) -> None:
     configure_logging(settings.logging.log_level, settings.log_directory, hand_over_to_parent)
 
 
+def _watch_signals(stop: asyncio.Event, opened: Callable[[], Node | None]) -> None:
+    """Read the certificates again after a hook's signal, and stop once the terminal has closed."""
+    signals, node = take_signals(), opened()
+    names = signals.look()
+    if signals.is_hung_up:
+        log.info("the terminal has closed", signal="SIGHUP")
+        stop.set()
+        return
+    for name in names:
+        log.info("the node goes on after a signal", signal=name)
+    if names and node is not None and node.encryption is not None:
+        node.encryption.credentials.refresh(always=True)
+    asyncio.get_running_loop().call_later(LOOK_S, _watch_signals, stop, opened)
+
+
 async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[Node], Pages] | None) -> None:
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(_unhandled)
@@ -100,6 +116,8 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    node: Node | None = None
+    _watch_signals(stop, lambda: node)
     node = await open_node(settings, die, stop)
     if node is None:
         log.info("stopped", node_id=settings.node_id)

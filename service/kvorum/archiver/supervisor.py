@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.app._signals import take_signals
 from kvorum.config.moment import show_time
 
 if TYPE_CHECKING:
@@ -41,6 +42,7 @@ class Supervisor:
         self.failed_s = 0.0
         """For how long the rounds have failed while the archiver lingered: mostly, since the nodes have ended."""
         self._good_at = 0.0
+        self._other_signals = take_signals()
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: self._signals.append(monotonic()))
 
@@ -67,6 +69,7 @@ class Supervisor:
     def goes_on(self, copier: Copier) -> bool:
         """Called again and again by the main thread. False ends this copier."""
         self._health.publish(copier)
+        self._look_at_other_signals()
         if not self._signals:
             return not self._secret.take_new_recipients()
         if copier.failure is None or not self.is_stopping:
@@ -76,6 +79,15 @@ class Supervisor:
             self.is_stopping = True
             log.info("stopping", linger_s=self._linger_s)
         return monotonic() < self._signals[0] + self._linger_s and not self.is_urged
+
+    def _look_at_other_signals(self) -> None:
+        names = self._other_signals.look()
+        if not self._other_signals.is_hung_up:
+            for name in names:
+                log.info("the archiver goes on after a signal", signal=name)
+        elif not self._signals:
+            log.info("the terminal has closed", signal="SIGHUP")
+            self._signals.append(monotonic())
 
     def log_end(self, copier: Copier) -> None:
         """Say how far the archive goes, if the process ends."""

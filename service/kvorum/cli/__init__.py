@@ -15,6 +15,10 @@ def main() -> None:
     """Run the command line; ends the process with its exit code."""
     if os.getpid() == 1:
         signal.signal(signal.SIGTERM, _terminate)  # before the imports, which take seconds on a busy machine
+    if sys.argv[1:2] in (["serve"], ["archive"]):
+        from kvorum.app._signals import take_signals
+
+        take_signals()
     _prepare_output()
     try:
         from kvorum.cli.commands import app

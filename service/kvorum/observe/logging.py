@@ -7,6 +7,7 @@ counted, and heartbeats go on: etcd has lost leaders to a slow log. Other module
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import os
 import queue
@@ -134,8 +135,23 @@ def stop_logging() -> None:
 class _File(RotatingFileHandler):
     def __init__(self, path: Path, on_open: Callable[[Path], None]) -> None:
         self._on_open: Callable[[], None] = lambda: on_open(path)
+        self._path = path.absolute()
         size = min(FILE_BYTES_MAX, shutil.disk_usage(path.parent).total // VOLUME_PARTS or FILE_BYTES_MAX)
         super().__init__(path, maxBytes=size, backupCount=1, encoding="utf-8", errors="backslashreplace")
+
+    def emit(self, record: logging.LogRecord) -> None:
+        """Begin a new file if logrotate has moved this one. If that fails, the moved file gets the line."""
+        with contextlib.suppress(OSError):
+            if self.stream is not None and not self._is_in_place(self.stream):
+                moved, self.stream = self.stream, self._open()
+                moved.close()
+        super().emit(record)
+
+    def _is_in_place(self, file: TextIOWrapper) -> bool:
+        try:
+            return os.path.samestat(os.fstat(file.fileno()), self._path.stat())
+        except FileNotFoundError:
+            return False
 
     def _open(self) -> TextIOWrapper:
         file = super()._open()
