@@ -11,7 +11,7 @@ from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._base.reserve import Reserved
-from kvorum_client._calls.cache_templates import requests_of
+from kvorum_client._calls.cache_templates import Change, Written, requests_of
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio import isolation
@@ -28,10 +28,12 @@ __all__ = [
     "PAUSE_S",
     "PAUSE_S_MAX",
     "Address",
+    "Change",
     "Inspector",
     "Outage",
     "Reserved",
     "Resolved",
+    "Written",
     "around_write",
     "cache_calls",
     "hide_secrets",

@@ -69,8 +69,14 @@ class Member:
     """Whether the member has stepped aside: it is sick, and leaves its work to a healthy majority."""
 
 
+class _Marked:
+    """A status also carries its node's mark as a witness. The mark is no field, because programs print those."""
+
+    __slots__ = ("_witness_mark",)
+
+
 @dataclass(frozen=True, slots=True)
-class NodeStatus:
+class NodeStatus(_Marked):
     """The status of one node, as that node reports it."""
 
     endpoint: str
@@ -99,7 +105,7 @@ class NodeStatus:
 
 def node_status(endpoint: str, reply: Any) -> NodeStatus:
     """Read a reply to getStatus."""
-    return NodeStatus(
+    status = NodeStatus(
         endpoint=endpoint,
         node_id=reply.node_id or 0,
         role=reply.role or "unknown",
@@ -117,6 +123,8 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
         sickness=reply.sickness,
         aside=bool(reply.aside),
     )
+    object.__setattr__(status, "_witness_mark", reply.witness_mark)
+    return status
 
 
 def _members(reply: Any) -> tuple[Member, ...]:

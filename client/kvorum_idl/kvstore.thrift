@@ -164,6 +164,7 @@ struct GetRequest {
   2: optional string column_family,
   20: optional i64 deadline_ms,
   21: optional string consistency,
+  56: optional string witnesses,
 }
 
 /** `read_version`: the version that it shows, if the request named a `consistency`. */
@@ -254,6 +255,7 @@ struct GetRangeRequest {
   20: optional i64 deadline_ms,
   21: optional string consistency,
   24: optional bool reverse = false,
+  56: optional string witnesses,
 }
 
 /** `read_version` as for get. */
@@ -307,6 +309,7 @@ struct GetManyRequest {
   20: optional i64 deadline_ms,
   21: optional string consistency,
   52: optional bool with_sizes,
+  56: optional string witnesses,
 }
 
 /** `results` are in the order of the keys; fewer of them if the reply is full. */
@@ -333,6 +336,7 @@ struct GetKeysRequest {
   21: optional string consistency,
   24: optional bool reverse = false,
   52: optional bool with_sizes,
+  56: optional string witnesses,
 }
 
 /** `count` is of this page. */
@@ -634,6 +638,7 @@ struct CacheWriteRequest {
   22: optional binary client_id,
   23: optional i64 request_id,
   32: optional i64 ttl_ms,
+  56: optional string witnesses,
 }
 
 /**
@@ -766,6 +771,22 @@ struct GetStatusResponse {
   46: optional bool aside,
   48: optional bool shares_watches,
   55: optional string history,
+  57: optional string witness_mark,
+}
+
+/**
+ * A request that names the marks of followers in `witnesses` spares the leader its quorum round. Its reply counts only
+ * if each of those followers repeats its mark here, when asked after the call began. See contract section 3.11.
+ */
+struct WitnessRequest {
+}
+
+/** `witness_mark` names the node's process and term. It is empty while the node can be no witness. */
+struct WitnessResponse {
+  1: required bool success,
+  2: optional string error,
+  3: optional string error_code,
+  57: optional string witness_mark,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------
@@ -804,4 +825,5 @@ service TransactionalKV {
   GetDatabaseStatsResponse getDatabaseStats(1: GetDatabaseStatsRequest request),
   GetNodeInfoResponse getNodeInfo(1: GetNodeInfoRequest request),
   GetStatusResponse getStatus(1: GetStatusRequest request),
+  WitnessResponse witness(1: WitnessRequest request),
 }

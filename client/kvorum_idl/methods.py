@@ -57,4 +57,5 @@ METHODS: Final = {
     "getDatabaseStats": CallKind.LOCAL,
     "getNodeInfo": CallKind.LOCAL,
     "getStatus": CallKind.LOCAL,
+    "witness": CallKind.LOCAL,
 }

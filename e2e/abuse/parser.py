@@ -147,6 +147,7 @@ class Node:
     """An edge over a state machine in memory; a write is applied at once."""
 
     default_level = "read_index"
+    witnesses = None
 
     def __init__(self, *, faults: bool = False) -> None:
         self.turns = Turns()

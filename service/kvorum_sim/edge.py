@@ -193,6 +193,7 @@ class _WatchedRouting:
         self._routing = process.routing
         self._clients = clients
         self.default_level = process.routing.default_level
+        self.witnesses = process.routing.witnesses
 
     def write(self, body: bytes, pending: PendingWrite, received: float, deadline: float) -> None:
         identity = identity_of(body)

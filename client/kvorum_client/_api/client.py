@@ -90,6 +90,7 @@ class KvorumClient(Reads, Inquiries):
             cluster has served no call for a second, and again whenever the reason changes. Calls keep retrying
             meanwhile. The callback runs on the event loop: it must return quickly and not raise.
         observer: Receives each call, its attempts, and leader changes.
+        witnesses: Let a blocking call ask a follower beside the leader, which saves a round trip.
     """
 
     def __init__(
@@ -113,6 +114,7 @@ class KvorumClient(Reads, Inquiries):
         new_client_id: Callable[[], bytes] = random_client_id,
         on_wait: Callable[[str], None] | None = None,
         observer: Observer | None = None,
+        witnesses: bool = True,
     ) -> None:
         if isinstance(endpoints, str) or not endpoints:
             text = "endpoints must be a list of host:port with at least one entry"
@@ -137,6 +139,7 @@ class KvorumClient(Reads, Inquiries):
             exactly_once=exactly_once,
             strategy=_strategy(strategy),
             request_bytes_max=request_bytes_max,
+            witnesses=witnesses,
         )
         self._caller = self._new_caller(
             endpoints,

@@ -43,6 +43,8 @@ MOVE_WATCHES_S: Final = 2 * STATUS_OVERDUE_S
 """Watches and dials leave after a question has had no answer for so long. They lose no work when they move."""
 MOVE_CALLS_S: Final = STATUS_OVERDUE_S + SUSPECT_S
 """The same for calls: the status is overdue, and the silence after that is suspect by itself."""
+WITNESS_S: Final = 0.01
+"""The longest wait for a witness after the leader's reply. A stalled follower costs the leader's round as much."""
 LATENCY_CALLS: Final = 16
 """The latency of a node is the average over so many reads."""
 

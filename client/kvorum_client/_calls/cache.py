@@ -11,34 +11,36 @@ These rules keep the cache from giving a program an older value than the program
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client._base.inline import here, on_loop, the_loop
-from kvorum_client._calls.cache_templates import Get, Set
+from kvorum_client._calls.cache_templates import Get, Write, Written
 from kvorum_client._calls.calls import Sent, TrackedWrite
 from kvorum_client._calls.sessions import Sessions
 from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
 from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable, Coroutine, Sequence
 
-    from kvorum_client._calls.cache_templates import Requests
+    from kvorum_client._calls.cache_templates import Change, Requests
     from kvorum_client._calls.direct import DirectCaller
 
-    Run: TypeAlias = Callable[[Coroutine[Any, Any, Any], Any], Any]
-    """Runs a coroutine for a blocking caller. In an outage it may give its second argument instead of an error."""
+    Run: TypeAlias = Callable[[Coroutine[Any, Any, Any]], Any]
+    """Runs a coroutine for a blocking caller."""
 
 EPOCHS_MAX: Final = 5
 """How many leaders one write may meet."""
 
 QUICK_BYTES_MAX: Final = 256 * 1024
-"""A larger value is left to the event loop, which knows how long to wait for an upload."""
+"""A write with larger values is left to the event loop, which knows how long to wait for an upload."""
 
 _COUNTED_ONCE: Final = frozenset({"ADD", "REPLACE", "INCREMENT", "INCREMENT_OR_ADD"})
 """The types of writes that must not be reported as dropped while the present leader may hold their effect."""
 _REMOVALS: Final = frozenset({"DELETE", "CLEAR"})
 """These must reach the present leader, whatever an earlier one has done. At worst that costs a miss."""
+_WITNESSED: Final = frozenset({"SET", "DELETE"})
+"""For these, the leader takes the client's witnesses instead of its own round."""
 _FORGOTTEN: Final = "this write to the cache took so long that the leader may have done it, and forgotten that"
 _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
 _NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
@@ -52,15 +54,6 @@ def _is_in_doubt(write: TrackedWrite) -> bool:
 def _is_in_finalizer() -> bool:
     """Whether the caller has interrupted the event loop, and so cannot wait for it."""
     return here.host is not None and here.host.spare is not None
-
-
-class _Dropped(NamedTuple):
-    """Stands for the reply of a cache that is empty and stores nothing."""
-
-    dropped: range
-    number: int | None
-    changed: int = 0
-    evicted: int = 0
 
 
 class CacheCalls:
@@ -78,47 +71,40 @@ class CacheCalls:
         self._confirmed_switches = -1
         """The caller's `Informants.switches` before the latest read that a quorum has confirmed."""
 
-    def try_get(self, requests: Requests, key: bytes) -> tuple[Any, ...]:
-        """Read one key in a blocking caller's thread: its value or None, in a tuple. An empty one asks for `read`."""
+    def try_get(self, requests: Requests, keys: Sequence[bytes]) -> list[bytes | None] | None:
+        """Read keys in a blocking caller's thread, with the result of `Get`. None asks for `read`."""
         informants = self._caller.informants
         switches = informants.switches
         if self._is_strict or switches != self._confirmed_switches:
-            return ()
-        found: Any = self._caller.try_here(Get, requests.get(key))
-        return found if informants.switches == switches else ()  # another thread may have led this call elsewhere
+            return None
+        found: list[bytes | None] | None = self._caller.try_here(Get, requests.get(keys))
+        return found if informants.switches == switches else None  # another thread may have led this call elsewhere
 
-    def try_set(self, requests: Requests, key: bytes, value: bytes, ttl_ms: int | None, run: Run) -> tuple[int, ...]:
+    def try_write(self, requests: Requests, change: Change, run: Run) -> Any:
         """
-        The same for a write: the numbers of evictions and of dropped values. An empty tuple says that nothing was sent.
+        The same for a write, with the result of `write`. None says that nothing was sent.
 
         After a late or unusual reply, the write is finished with ``run``.
         """
         epoch = self._epoch
-        if self._abandoned or not epoch or len(value) > QUICK_BYTES_MAX:
-            return ()
+        if self._abandoned or not epoch or sum(map(len, change.values)) > QUICK_BYTES_MAX:
+            return None
         lane, request_id = self._lanes.borrow()
         try:
-            result = self._caller.try_here(Set, requests.set(key, value, ttl_ms, epoch, (lane.client_id, request_id)))
+            body = requests.write(change, epoch, lane.client_id, request_id)
+            result = self._caller.try_here(Write, body, takes_witnesses=change.type in _WITNESSED)
             if not isinstance(result, Sent):
                 return result
-            entry = {"type": "SET", "keys": [key], "values": [value], "ttl_ms": ttl_ms}
             identity = {"client_id": lane.client_id, "request_id": request_id}
-            return self._finish_set(requests.fields | entry | identity, epoch, result, run)
+            try:
+                return run(self._in_the_epoch(requests.fields | change._asdict() | identity, epoch, result))
+            finally:
+                result.line.drop()  # unless the loop has taken it back
         except BaseException:
             self._abandon(lane.client_id, request_id)
             raise
         finally:
             self._lanes.give_back(lane)
-
-    def _finish_set(self, fields: dict[str, Any], epoch: int, sent: Sent, run: Run) -> tuple[int, int]:
-        try:
-            reply = run(self._in_the_epoch(fields, epoch, sent), None)
-        finally:
-            sent.line.drop()  # unless the loop has taken it back
-        if reply is None:
-            self._abandon(fields["client_id"], fields["request_id"])
-            return 0, 0
-        return reply.evicted or 0, len(reply.dropped or ())
 
     async def read(self, method: str, fields: dict[str, object]) -> Any:
         """Make a call of cacheGet or cacheKeys."""
@@ -196,7 +182,7 @@ class CacheCalls:
         text = f"the cache has had {EPOCHS_MAX} leaders during one write"
         raise UnavailableError(text)
 
-    async def _drop(self, fields: dict[str, Any]) -> _Dropped:
+    async def _drop(self, fields: dict[str, Any]) -> Written:
         """
         End a write that others may have seen and undone already, without storing anything.
 
@@ -208,7 +194,7 @@ class CacheCalls:
             {"cache": fields["cache"], "type": "DELETE", "keys": keys, "now_ms": fields.get("now_ms")}
         )
         number = fields["delta"] if fields["type"] == "INCREMENT_OR_ADD" else None
-        return _Dropped(range(len(fields["keys"])), number)
+        return Written(dropped=range(len(fields["keys"])), number=number)
 
     async def _call(self, method: str, fields: dict[str, object], **options: bool) -> Any:
         if not self._caller.nodes.topology.wants_leader and not _is_in_finalizer():

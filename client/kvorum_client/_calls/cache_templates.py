@@ -1,90 +1,104 @@
 """
-The two usual calls of the memory cache as bytes: a get and a set of one key (docs/contract.md section 3.10).
+The usual calls of the memory cache as bytes: cacheGet and cacheWrite (docs/contract.md section 3.10).
 
-A page makes a dozen of them, and structs would cost more than the round trip. A test holds them equal to the IDL.
+A page makes dozens of them, and structs would cost more than the round trip. A test holds them equal to the IDL.
 """
 
 from __future__ import annotations
 
 import struct
 from functools import lru_cache
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvorum_client._calls import prepared
+from kvorum_client._calls.prepared import BOOL, END, I32, I64, STOP, STRING, STRUCT, field, i64, list_of, number, u32
+from kvorum_client._connections.wire import Method
+from kvorum_idl.values import CLIENT_ID_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 DEADLINE_MS: Final = 1000
 """For the first attempt. Any further one is made in the general way."""
 
-_STRING, _I32, _I64, _BOOL, _STRUCT, _LIST = 11, 8, 10, 2, 12, 15
-_CALL, _REPLY = 1, 2
-_STOP: Final = b"\0"
-_u32: Final = struct.Struct(">I").pack
-_i64: Final = struct.Struct(">q").pack
+_DEADLINE: Final = number(20, DEADLINE_MS)
+_VALUES: Final = list_of(4, STRING)
+_DELTA: Final = field(I64, 5)
+_CLIENT_ID: Final = _DEADLINE + field(STRING, 22) + u32(CLIENT_ID_BYTES)
+_REQUEST_ID: Final = field(I64, 23)
+_TYPES: Final = {
+    kind: prepared.string(2, kind.encode()) + list_of(3, STRING)
+    for kind in ("SET", "ADD", "TOUCH", "DELETE", "INCREMENT", "INCREMENT_OR_ADD")
+}
+"""The type of a write, and what stands between it and the number of keys."""
 
 
-def _field(kind: int, number: int) -> bytes:
-    return struct.pack(">BH", kind, number)
+class Change(NamedTuple):
+    """What a write does. The names are those of the request's fields."""
+
+    type: str
+    keys: Sequence[bytes]
+    values: Sequence[bytes]
+    ttl_ms: int | None
+    delta: int
 
 
-def _string(number: int, value: bytes) -> bytes:
-    return _field(_STRING, number) + _u32(len(value)) + value
+class Written(NamedTuple):
+    """What a write has done. The names are those of the reply's fields."""
 
-
-def _number(number: int, value: int | None) -> bytes:
-    return b"" if value is None else _field(_I64, number) + _i64(value)
-
-
-def _list_of_one(number: int, kind: int) -> bytes:
-    return _field(_LIST, number) + bytes([kind]) + _u32(1)
-
-
-def _message(kind: int, method: bytes) -> bytes:
-    """What stands before the sequence number."""
-    return struct.pack(">HHI", 0x8001, kind, len(method)) + method
-
-
-_GET: Final = _message(_CALL, b"cacheGet")
-_WRITE: Final = _message(_CALL, b"cacheWrite")
-_DEADLINE: Final = _number(20, DEADLINE_MS)
-_END: Final = 2 * _STOP
-_GET_END: Final = _DEADLINE + _END
-_VALUES: Final = _list_of_one(4, _STRING)
-_CLIENT_ID: Final = _DEADLINE + _field(_STRING, 22) + _u32(16)
-_REQUEST_ID: Final = _field(_I64, 23)
+    changed: int | None = 0
+    evicted: int = 0
+    dropped: Sequence[int] = ()
+    number: int | None = None
 
 
 class Requests:
-    """Those of one cache."""
+    """Those of one cache. Each lacks what stands before its first field, and its end."""
 
     def __init__(self, name: bytes, max_bytes: int | None, max_entries: int | None) -> None:
         self.fields: dict[str, object] = {"cache": name, "max_bytes": max_bytes, "max_entries": max_entries}
         """What each write says of its cache."""
-        cache = _field(_STRUCT, 1) + _string(1, name)
-        self._get = cache + _list_of_one(2, _STRING)
-        self._set = cache + _string(2, b"SET") + _list_of_one(3, _STRING)
-        self._budget = _number(6, max_bytes) + _number(7, max_entries) + _field(_I64, 8)
+        self._cache = field(STRUCT, 1) + prepared.string(1, name)
+        self._get = self._cache + list_of(2, STRING)
+        self._budget = number(6, max_bytes) + number(7, max_entries) + field(I64, 8)
 
-    def get(self, key: bytes) -> bytes:
-        """A call of cacheGet, after its sequence number."""
-        return b"".join((self._get, _u32(len(key)), key, _GET_END))
+    def get(self, keys: Sequence[bytes]) -> bytes:
+        """A call of cacheGet."""
+        parts = [self._get, u32(len(keys))]
+        for key in keys:
+            parts += u32(len(key)), key
+        return b"".join(parts) + _DEADLINE
 
-    def set(self, key: bytes, value: bytes, ttl_ms: int | None, epoch: int, identity: tuple[bytes, int]) -> bytes:
-        """A call of cacheWrite, after its sequence number."""
-        client_id, request_id = identity
-        entry = _u32(len(key)), key, _VALUES, _u32(len(value)), value
-        once = _i64(epoch), _CLIENT_ID, client_id, _REQUEST_ID, _i64(request_id)
-        return b"".join((self._set, *entry, self._budget, *once, _number(32, ttl_ms), _END))
+    def write(self, change: Change, epoch: int, client_id: bytes, request_id: int) -> bytes:
+        """A call of cacheWrite."""
+        kind, keys, values, ttl_ms, delta = change
+        parts = [self._cache, _TYPES[kind], u32(len(keys))]
+        for key in keys:
+            parts += u32(len(key)), key
+        parts += _VALUES, u32(len(values))
+        for value in values:
+            parts += u32(len(value)), value
+        parts += _DELTA, i64(delta), self._budget, i64(epoch)
+        parts += _CLIENT_ID, client_id, _REQUEST_ID, i64(request_id), number(32, ttl_ms)
+        return b"".join(parts)
 
 
 requests_of: Final = lru_cache(maxsize=256)(Requests)
 
-_GOT: Final = _message(_REPLY, b"cacheGet")
-_RESULT: Final = _field(_STRUCT, 0) + _list_of_one(1, _STRUCT) + _field(_BOOL, 1)
-_GOT_END: Final = _STOP + _field(_BOOL, 2) + b"\1" + _END
-_MISSING: Final = _RESULT + b"\0" + _GOT_END
-_FOUND: Final = _RESULT + b"\1" + _field(_STRING, 2)
-_WRITTEN: Final = _message(_REPLY, b"cacheWrite")
-_ONE_CHANGED: Final = _field(_STRUCT, 0) + _field(_BOOL, 1) + b"\1" + _field(_I32, 4) + _u32(1) + _field(_I32, 7)
-_EVICTED_START: Final = len(_WRITTEN + _u32(0) + _ONE_CHANGED)
-_EVICTED_END: Final = _EVICTED_START + 4
+_GOT: Final = prepared.message(prepared.REPLY, b"cacheGet")
+_RESULTS: Final = field(STRUCT, 0) + list_of(1, STRUCT)
+_FIRST_RESULT: Final = len(_GOT + u32(0) + _RESULTS + u32(0))
+_MISSING: Final = field(BOOL, 1) + b"\0" + STOP
+_FOUND: Final = field(BOOL, 1) + b"\1" + field(STRING, 2)
+_VALUE_OFFSET: Final = len(_FOUND + u32(0))
+_GOT_END: Final = field(BOOL, 2) + b"\1" + END
+
+_WRITTEN: Final = prepared.message(prepared.REPLY, b"cacheWrite")
+_CHANGED: Final = field(STRUCT, 0) + field(BOOL, 1) + b"\1" + field(I32, 4)
+_EVICTED: Final = field(I32, 7)
+_COUNTS: Final = struct.Struct(f">{len(_WRITTEN + u32(0) + _CHANGED)}sI{len(_EVICTED)}sI{len(END)}s")
+"""The reply to a write without a sum or a dropped value."""
+_ANY_WRITE: Final = Method("cacheWrite")
 
 
 class Template:
@@ -96,42 +110,53 @@ class Template:
     is_write = False
 
     @staticmethod
-    def take(data: bytes, sequence: int) -> tuple[Any, ...] | None:
-        """The result, if these bytes are exactly the usual reply to this call."""
+    def take(data: bytes, sequence: int) -> Any:
+        """The result, if these bytes are exactly the usual reply to this call; else None."""
         raise NotImplementedError
 
     @classmethod
-    def decode(cls, message: bytes, sequence: int) -> tuple[Any, ...] | None:
+    def decode(cls, message: bytes, sequence: int) -> Any:
         """The same for bytes that are one whole message."""
         return cls.take(message, sequence)
 
 
 class Get(Template):
-    """Its result is the value, or None."""
+    """Its result has a value or None for each key; for the first keys only, if those fill a reply."""
 
-    name, head = "cacheGet", _GET
+    name, head = "cacheGet", prepared.message(prepared.CALL, b"cacheGet")
 
     @staticmethod
-    def take(data: bytes, sequence: int) -> tuple[bytes | None] | None:
+    def take(data: bytes, sequence: int) -> list[bytes | None] | None:
         """See `Template.take`."""
-        head = _GOT + _u32(sequence)
-        if not data.startswith(head + _FOUND):
-            return (None,) if data == head + _MISSING else None
-        start = len(head) + len(_FOUND) + 4
-        end = start + int.from_bytes(data[start - 4 : start])
-        return (data[start:end],) if data[end:] == _GOT_END else None
+        values: list[bytes | None] = []
+        at, last = _FIRST_RESULT, len(data) - len(_GOT_END)
+        while at < last:
+            if data.startswith(_FOUND, at):
+                start = at + _VALUE_OFFSET
+                end = start + int.from_bytes(data[start - 4 : start])
+                values.append(data[start:end])
+                at = end + 1
+            elif data.startswith(_MISSING, at):
+                values.append(None)
+                at += len(_MISSING)
+            else:
+                return None
+        head = _GOT + u32(sequence) + _RESULTS + u32(len(values))
+        return values if data[at:] == _GOT_END and data.startswith(head) else None
 
 
-class Set(Template):
-    """Its result says how many entries it has evicted, and how many values were dropped."""
+class Write(Template):
+    """Its result has the fields of `Written`."""
 
-    name, head = "cacheWrite", _WRITE
+    name, head = "cacheWrite", prepared.message(prepared.CALL, b"cacheWrite")
     is_write = True
 
     @staticmethod
-    def take(data: bytes, sequence: int) -> tuple[int, int] | None:
+    def take(data: bytes, sequence: int) -> Any:
         """See `Template.take`."""
-        head = _WRITTEN + _u32(sequence) + _ONE_CHANGED
-        if data.startswith(head) and data[_EVICTED_END:] == _END:
-            return int.from_bytes(data[_EVICTED_START:_EVICTED_END]), 0
-        return None
+        if len(data) == _COUNTS.size:
+            head, changed, middle, evicted, end = _COUNTS.unpack(data)
+            if head == _WRITTEN + u32(sequence) + _CHANGED and middle == _EVICTED and end == END:
+                return Written(changed, evicted)
+        reply = _ANY_WRITE.take(data, sequence)
+        return reply if reply is not None and reply.success and reply.new_epoch is None else None

@@ -21,7 +21,7 @@ from kvorum_client._calls.refusals import Refusals, retold
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
 from kvorum_client._calls.throttle import Throttle
-from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError
+from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError, look_at
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.pool import NodePool
 from kvorum_client._connections.wire import Method
@@ -103,6 +103,7 @@ class Settings:
     exactly_once: bool = True
     request_bytes_max: int = REQUEST_BYTES_MAX
     strategy: Strategy = Strategy.LEADER
+    witnesses: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +117,32 @@ class Sent:
     budget: float
     unsent: bytes | None = None
     """The request, if it is too large for a line."""
+    is_void: bool = False
+    """Whether its reply proves nothing, because a witness has failed."""
+
+    def hand_over(self, method: Method, bytes_max: int, latest: float) -> asyncio.Future[Any]:
+        """On the loop: take the connection back with this attempt in flight. Gives the future of its reply."""
+        connection = self.line.connection
+        self.line.end()
+        future = connection.call(
+            method,
+            self.sequence,
+            self.unsent,
+            bytes_max,
+            now=self.at,
+            patience_s=self.budget,
+            latest=latest,
+            movable=True,
+        )
+        if self.unsent is None and self.line.received and not future.done():
+            connection.data_received(bytes(self.line.received))
+        return future
+
+    def discard(self, method: Method) -> None:
+        """On the loop: nobody needs the reply, but the connection can go on after it."""
+        reply = self.hand_over(method, REQUEST_BYTES_MAX, math.inf)
+        if not reply.cancel():
+            look_at(reply)
 
 
 class TrackedWrite(dict[str, object]):
@@ -131,10 +158,10 @@ class _Failures:
     latest: KvorumError | None = None
     answer: KvorumError | None = None
     """The latest failure that came from a node."""
-    unknown = False
     pauses = 0
 
-    def __init__(self) -> None:
+    def __init__(self, fields: dict[str, object]) -> None:
+        self.unknown = type(fields) is TrackedWrite and fields.may_be_done
         self.endpoints: set[str] = set()
 
     def add(self, problem: KvorumError, retry: Retry, endpoint: str, *, repeatable: bool, closed: bool) -> None:
@@ -503,7 +530,7 @@ class Caller:
         prefer_leader = self._goes_to_leader(kind, prefer_leader=prefer_leader)
         attempt_s = math.inf if only_once else min(self.settings.attempt_timeout_s, deadline.attempt_s)
         pool = sent.pool if sent else self.nodes.known_leader(deadline) if prefer_leader else None
-        failed = _Failures()
+        failed = _Failures(fields)
         while pool := pool or await self._next_node(kind, failed, deadline, prefer_leader=prefer_leader):
             try:
                 if sent is not None:
@@ -637,21 +664,8 @@ class Caller:
 
     async def _finish(self, sent: Sent, method: Method, kind: CallKind, deadline: Deadline) -> Any:
         """The rest of an attempt that was begun on a line."""
-        connection = sent.line.connection
-        sent.line.end()
-        future = connection.call(
-            method,
-            sent.sequence,
-            sent.unsent,
-            self.settings.request_bytes_max,
-            now=sent.at,
-            patience_s=sent.budget,
-            latest=deadline.at,
-            movable=True,
-        )
-        if sent.unsent is None and sent.line.received and not future.done():
-            connection.data_received(bytes(sent.line.received))
-        return await self._reply(future, sent.pool, connection, method, kind, sent.at)
+        future = sent.hand_over(method, self.settings.request_bytes_max, deadline.at)
+        return await self._reply(future, sent.pool, sent.line.connection, method, kind, sent.at)
 
     async def _reply(
         self,

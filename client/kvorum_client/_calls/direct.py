@@ -7,19 +7,19 @@ Only a plain success ends there. Everything else goes on in `Caller`, with the s
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here
-from kvorum_client._base.retry import Deadline
 from kvorum_client._calls._writers import for_this_thread
 from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
+from kvorum_client._calls.prepared import END, string, u32
+from kvorum_client._calls.witnesses import Witnesses
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
-from kvorum_client.errors import KvorumError, OutcomeUnknownError, OverloadedError
+from kvorum_client.errors import OutcomeUnknownError, OverloadedError
 from kvorum_idl._clock import monotonic
 from kvorum_idl.methods import CallKind
 
@@ -30,14 +30,20 @@ if TYPE_CHECKING:
     from kvorum_client._calls.cache_templates import Template
     from kvorum_client._calls.calls import TrackedWrite
     from kvorum_client._calls.sessions import Lane
-    from kvorum_client._connections.line import Line
+    from kvorum_client._connections.line import Line, ReplyReader
     from kvorum_client._connections.pool import NodePool
 
 _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 _AT_LEADER: Final = (CallKind.WRITE, CallKind.CACHE)
+_WITNESSED: Final = frozenset({"get", "getMany", "getRange", "getKeys"})
+_WITNESSES_FIELD: Final = 56
 
 _LATE_PAUSE_S: Final = 1.0
 """After a failed read, `DirectCaller.try_here` sends nothing for so long: a busy node must not get each read twice."""
+
+
+def _needs_round(fields: dict[str, object]) -> bool:
+    return fields.get("consistency") in {None, "read_index"} and fields.get("read_version") is None
 
 
 class DirectCaller(Caller):
@@ -55,6 +61,10 @@ class DirectCaller(Caller):
         if self.sessions is not None:  # without them no line is lent
             self._borrow = self.sessions.borrow
             self._give_back = self.sessions.give_back
+
+    def _open(self) -> None:
+        super()._open()
+        self._witnesses = Witnesses(self.nodes)
 
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
@@ -139,10 +149,15 @@ class DirectCaller(Caller):
         timeout_s = options.get("timeout_s") or self.settings.timeout_s
         sequence, budget = line.connection.next_sequence(), min(timeout_s, self.settings.attempt_timeout_s)
         request = method.encode(method.request(fields | {"deadline_ms": server_ms(budget)}), sequence)
-        is_large = len(request) > LARGE_BYTES  # the loop knows how long to wait for an upload
-        reply = None if is_large else line.exchange(method, sequence, request)
+        if len(request) > LARGE_BYTES:  # the loop knows how long to wait for an upload
+            reply, unsent, is_void = None, request, False
+        elif name in _WITNESSED and _needs_round(fields):
+            reply, is_void = self._exchange_witnessed(pool, line, method, sequence, request, now)
+            unsent = None
+        else:
+            reply, unsent, is_void = line.exchange(method, sequence, request), None, False
         if reply is None or not is_plain_success(reply):
-            sent = Sent(pool, line, sequence, now, budget, request if is_large else None)
+            sent = Sent(pool, line, sequence, now, budget, unsent, is_void)
             at_leader = kind is CallKind.WRITE or options.get("prefer_leader", True)
             reply = host.call(self._go_on(host, name, fields, sent, now + timeout_s, at_leader=at_leader))
         else:
@@ -156,41 +171,67 @@ class DirectCaller(Caller):
             self.news += 1
         return reply
 
-    def try_here(self, template: type[Template], body: bytes) -> tuple[Any, ...] | Sent:
+    def _exchange_witnessed(
+        self, pool: NodePool, line: Line, method: ReplyReader, sequence: int, request: bytes, now: float
+    ) -> tuple[Any, bool]:
+        """`Line.exchange` for a request that needs a quorum round. Also gives `Sent.is_void`."""
+        own_round = self._witnesses.round_for(pool, now)
+        if own_round is None:
+            reply = line.exchange(method, sequence, request)
+            if reply is not None and self.settings.witnesses:
+                self._witnesses.missed(line, now)
+            return reply, False
+        request = request.removesuffix(END) + string(_WITNESSES_FIELD, own_round.marks) + END
+        reply = line.exchange(method, sequence, request, own_round.ask)
+        return (reply, False) if own_round.confirms() else (None, True)
+
+    def try_here(self, template: type[Template], body: bytes, *, takes_witnesses: bool = False) -> Any:
         """
         Send a prepared call of the cache from this thread, to the node that has answered last.
 
-        Gives its result, or an empty tuple if the call can begin anew. A write that was sent and lacks the usual reply
-        gives its attempt instead, for `finish_write`.
+        Gives its result, or None if the call can begin anew. A write that was sent and lacks the usual reply gives its
+        attempt instead, for `finish_write`.
         """
         now = monotonic()
         pool = self.nodes.ready(now, prefer_leader=True) if now >= self._tries_again_at else None
         if pool is None or self._process != os.getpid() or (line := pool.lines.take()) is None:
-            return ()
+            return None
         held = [line]
         try:
-            return self._try_on_line(template, body, pool, held, now)
+            return self._try_on_line(template, body, pool, held, now, takes_witnesses=takes_witnesses)
         except BaseException:
             for each in held:
                 each.drop()
             raise
 
     def _try_on_line(
-        self, template: type[Template], body: bytes, pool: NodePool, held: list[Line], now: float
-    ) -> tuple[Any, ...] | Sent:
+        self,
+        template: type[Template],
+        body: bytes,
+        pool: NodePool,
+        held: list[Line],
+        now: float,
+        *,
+        takes_witnesses: bool,
+    ) -> Any:
         (line,) = held
-        connection, result = line.connection, ()
+        connection, result = line.connection, None
         if connection.node_id == self.informants.latest and connection.is_known() and line.is_quiet():
             sequence = connection.next_sequence()
-            result = line.exchange(template, sequence, b"".join((template.head, sequence.to_bytes(4), body)))
+            request = b"".join((template.head, u32(sequence), body, END))
+            if takes_witnesses:
+                result, is_void = self._exchange_witnessed(pool, line, template, sequence, request, now)
+            else:
+                result, is_void = line.exchange(template, sequence, request), False
             if result is None:
-                sent = Sent(pool, line, sequence, now, min(self.settings.timeout_s, self.settings.attempt_timeout_s))
+                budget = min(self.settings.timeout_s, self.settings.attempt_timeout_s)
+                sent = Sent(pool, line, sequence, now, budget, is_void=is_void)
                 if template.is_write:
                     return sent
                 self._tries_again_at = now + _LATE_PAUSE_S
-                asyncio.run_coroutine_threadsafe(self._await_late_reply(sent, template.name), line.loop)
+                line.loop.call_soon_threadsafe(sent.discard, self._methods[template.name][0])
                 held.clear()
-                return ()
+                return None
             connection.heard_at = answered = monotonic()
             pool.address.answered(now, answered, read=False)
         held.clear()
@@ -204,12 +245,8 @@ class DirectCaller(Caller):
             sent.line.drop()  # this caller cannot wait for the line's loop
             fields.may_be_done = True
             return await self.call(name, fields, retry_unknown=True, fenced=False)
+        fields.may_be_done = sent.is_void
         return host.call(self._go_on(host, name, fields, sent, sent.at + self.settings.timeout_s, at_leader=True))
-
-    async def _await_late_reply(self, sent: Sent, name: str) -> None:
-        """Nobody needs the reply, but the connection can go on after it."""
-        with contextlib.suppress(KvorumError):
-            await self._finish(sent, *self._methods[name], Deadline(sent.budget))
 
     def _refusal(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Exception:
         """The error for a finalizer in a thread of the node. A write is made all the same, but no lease taken."""
@@ -254,9 +291,12 @@ class DirectCaller(Caller):
         method, kind = self._methods[name]
         deadline = self._begin(math.inf)
         deadline.begun, deadline.at = sent.at, end
+        if sent.is_void:
+            sent.discard(method)
+        begun = None if sent.is_void else sent
         try:
             return await self._call(
-                method, kind, fields, deadline, UNSEEN, prefer_leader=at_leader, repeatable=True, sent=sent
+                method, kind, fields, deadline, UNSEEN, prefer_leader=at_leader, repeatable=True, sent=begun
             )
         except OverloadedError as refusal:
             if name not in THROTTLED:
@@ -273,3 +313,5 @@ class DirectCaller(Caller):
         if host.selector is not None and self._observer is None and self._waiting is None and self.sessions:
             for pool in self.nodes.pools.values():
                 pool.lend(host.selector)
+            self._witnesses.selector = host.selector
+            self._witnesses.lend()

@@ -177,9 +177,14 @@ class Connection(asyncio.Protocol):
         return reply
 
     @property
-    def is_idle(self) -> bool:
+    def is_free(self) -> bool:
         """Whether the loop has it, and nothing is on its way in either direction."""
-        return not (self._calls or self._buffer or self.retired or self.paused or self.lent) and self.is_known()
+        return not (self._calls or self._buffer or self.retired or self.paused or self.lent)
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether it is free, and has logged in."""
+        return self.is_free and self.is_known()
 
     @property
     def is_uploading(self) -> bool:

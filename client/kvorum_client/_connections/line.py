@@ -87,12 +87,18 @@ class Line:
         """False if the node has hung up, or sent something, while nobody listened."""
         return not self._poll(0)
 
-    def exchange(self, method: ReplyReader, sequence: int, request: bytes) -> Any:
+    def exchange(
+        self, method: ReplyReader, sequence: int, request: bytes, meanwhile: Callable[[], None] | None = None
+    ) -> Any:
         """Send a request; gives its reply, or None if that is not there in time, or anything else is."""
         self.received = b""
         until, left_s = monotonic() + PATIENCE_S, PATIENCE_S
         try:
-            self._send(request)
+            try:
+                self.send(request)
+            finally:
+                if meanwhile is not None:
+                    meanwhile()
             while left_s > 0 and self._poll(left_s * 1000) and (data := self.socket.recv(_READ_BYTES)):
                 if self._tls is not None:
                     data = self._decrypted(data)
@@ -110,7 +116,19 @@ class Line:
             self._broken |= not isinstance(problem, BlockingIOError | KvorumError | UnicodeError)
         return None
 
-    def _send(self, data: bytes) -> None:
+    def receive(self, patience_s: float) -> bytes:
+        """What comes first after a `send`. A short reply comes whole."""
+        try:
+            data = self.socket.recv(_READ_BYTES) if self._poll(patience_s * 1000) else b""
+            self.received = data = data if self._tls is None else self._decrypted(data)
+        except OSError as problem:
+            pass_on(problem)
+            self._broken, self.received = True, b""
+            return b""
+        return data
+
+    def send(self, data: bytes) -> None:
+        """Send a request, or raise OSError."""
         if self._tls is not None:
             self._tls.write(data)
             data = self._tls.outgoing.read()

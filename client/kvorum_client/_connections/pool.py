@@ -201,13 +201,13 @@ class NodePool:
 
     async def settle(self) -> None:
         """Wait briefly if a single call is under way: a question beside that call would need a second connection."""
-        if [(each.in_flight, each.is_silent) for each in self._connections] == [(1, False)]:
+        if [(each.in_flight + each.lent, each.is_silent) for each in self._connections] == [(1, False)]:
             with contextlib.suppress(UnavailableError):
                 await self._wait_for_change(Deadline(USUAL_REPLY_S))
 
-    def lend(self, selector: selectors.BaseSelector) -> None:
+    def lend(self, selector: selectors.BaseSelector, *, needs_login: bool = True) -> None:
         """Make a line of one idle connection, unless the loop needs them."""
-        idle = next((connection for connection in self._connections if connection.is_idle), None)
+        idle = next((each for each in self._connections if (each.is_idle if needs_login else each.is_free)), None)
         if idle is not None and not self.lines.wanted:
             self.lines.lend(idle, selector)
 

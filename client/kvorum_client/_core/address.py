@@ -72,6 +72,8 @@ class Address:
     """To the program's calls, since the core last counted them."""
     latency_s: float = 0.0
     """Of the latest reads; 0 before the first, so that it is tried."""
+    dismissed_at: float = -math.inf
+    """When it last failed as a witness."""
 
     # What dials have shown.
     unreachable: bool = False

@@ -326,7 +326,7 @@ class Topology:
             if not address.failures and not self._is_silent(address, now)
         ]
 
-    def _fit(self, now: float) -> dict[str, NodeStatus]:
+    def fit(self, now: float) -> dict[str, NodeStatus]:
         """The usable addresses that lead to fit nodes, the members' own first."""
         fit = {}
         for endpoint in sorted(self._usable(now), key=lambda each: self.addresses[each].only_node is None):
@@ -368,7 +368,7 @@ class Topology:
 
     def decide(self, now: float) -> None:
         """Choose the target anew."""
-        fit, usable, named = self._fit(now), self._usable(now), self._named(now)
+        fit, usable, named = self.fit(now), self._usable(now), self._named(now)
         leaders = [self._hint] if self._hint in usable else _leaders(fit)
         self.leads = bool(leaders)
         if leaders or len(usable) == 1:
@@ -421,7 +421,7 @@ class Topology:
         """Whether a connection is given up. That needs a fit node elsewhere, which has answered when it was asked."""
         if not self._is_lost(self.addresses[endpoint], self.nodes.get(node_id), use, now):
             return False
-        others = [self.addresses[other] for other, status in self._fit(now).items() if status.node_id != node_id]
+        others = [self.addresses[other] for other, status in self.fit(now).items() if status.node_id != node_id]
         return any(other.unheard_since == math.inf for other in others)
 
     def misses_leader(self, placed_for: str, node_id: int | None) -> bool:
@@ -458,7 +458,7 @@ class Topology:
         return self._lacking(now, watched)
 
     def _lacking(self, now: float, watched: Collection[int]) -> list[str]:
-        named, fit = self._named(now), self._fit(now)
+        named, fit = self._named(now), self.fit(now)
         swift = {
             each: status
             for each, status in fit.items()

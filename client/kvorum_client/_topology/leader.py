@@ -13,13 +13,14 @@ import copy
 import math
 from enum import StrEnum
 from functools import cache, partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
 from kvorum_client._connections.dialling import Monitor
 from kvorum_client._connections.pool import split_endpoint
 from kvorum_client._connections.watching import Placement
+from kvorum_client._core import witnesses
 from kvorum_client._core.identity import Identity
 from kvorum_client._core.topology import ASK_AGAIN_SHARE as ASK_AGAIN_SHARE  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._core.topology import Topology, Use
@@ -59,6 +60,14 @@ class Strategy(StrEnum):
 
 PROBES: Final = 0.02
 """Share of reads with which `Strategy.NEAREST` finds out whether another node has become faster."""
+
+
+class _Quorum(NamedTuple):
+    """The leader and its witnesses, each with its mark."""
+
+    leader: NodePool
+    witnesses: tuple[tuple[NodePool, bytes], ...]
+    marks: bytes
 
 
 class LeaderTracker:
@@ -106,6 +115,9 @@ class LeaderTracker:
         self._target: NodePool | None = None
         self._tiers = [[*self.pools.values()]]
         self._believed_until = 0.0
+        self.quorum: _Quorum | None = None
+        """Whom a blocking caller can ask at once; None until `seek_witnesses`."""
+        self._wants_witnesses = False
         self._questions: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.Handle | None = None
         self._due = math.inf
@@ -156,6 +168,16 @@ class LeaderTracker:
         """A call or a watch was refused or lost at this endpoint."""
         if self.topology.refused(endpoint):
             self._step()
+
+    def seek_witnesses(self) -> None:
+        """A blocking caller has made the leader's round, although witnesses could have spared it."""
+        self._wants_witnesses = True
+        self._step()
+
+    def dismiss(self, witness: NodePool) -> None:
+        """A witness was late, or has given another mark."""
+        witness.address.dismissed_at = asyncio.get_running_loop().time()
+        self._step()
 
     def look_around(self) -> None:
         """Ask the nodes what is wrong, because one of them is silent; nobody waits for it."""
@@ -307,6 +329,8 @@ class LeaderTracker:
         for endpoint in topology.questions(now, watched):
             self._questions[endpoint] = asyncio.create_task(self._ask(endpoint), name=f"kvorum client asks {endpoint}")
         self._publish(now)
+        if self._wants_witnesses:
+            self._choose_witnesses(now)
         for pool in self.pools.values():
             self._leave(pool, now)
         self._is_calm = topology.calm_until(now, watched) > now
@@ -341,6 +365,13 @@ class LeaderTracker:
             self._decided.clear()
         else:
             self._decided.set()
+
+    def _choose_witnesses(self, now: float) -> None:
+        choice = witnesses.choose(self.topology, now)
+        self.take_spares(choice.wanted)
+        chosen = tuple((self.pools[endpoint], mark.encode()) for endpoint, mark in choice.marks.items())
+        marks = b"".join(mark for _, mark in chosen)
+        self.quorum = _Quorum(self._target, chosen, marks) if self._target is not None and chosen else None
 
     def _announce(self) -> None:
         if self.topology.leads and self.leader and self.leader != self._announced and len(self.pools) > 1:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.cache.caches import Caches
 from kvorum.cache.service import CacheService
+from kvorum.cluster._witnesses import Witnesses
 from kvorum.cluster.cluster import Cluster
 from kvorum.consensus.consensus import Consensus
 from kvorum.routing.manager import RoutingManager
@@ -62,12 +63,15 @@ def connect_rooms(
         randomness=dependencies.randomness,
         logger=dependencies.logger,
     )
+    witnesses = Witnesses(consensus, cluster.peers.promises.doubted)
     cache = CacheService(
         consensus,
         replace(dependencies, wall_ms=unpatched_ms or dependencies.wall_ms),
         Caches(routing.cache_bytes, is_embedded=unpatched_ms is not None),
         redirects=routing.follower_writes == "redirect",
+        witnesses=witnesses,
     )
     cluster.peers.handlers |= cache.handlers
     consensus.after_tick.append(cache.tick)
-    return Rooms(consensus, cluster, RoutingManager(routing, consensus, executor, dependencies.clock), cache)
+    manager = RoutingManager(routing, consensus, executor, dependencies.clock, witnesses)
+    return Rooms(consensus, cluster, manager, cache)

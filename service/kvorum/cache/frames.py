@@ -41,7 +41,7 @@ def decode_request(payload: bytes) -> tuple[int, Request]:
     except (struct.error, ValueError) as flaw:
         msg = f"a request for the cache cannot be read: {flaw}"
         raise RemoteError(msg) from None
-    return number, Request._make((kind, cache, keys, is_strict, values, *numbers, identity, abandoned, now_ms))
+    return number, Request._make((kind, cache, keys, is_strict, values, *numbers, identity, abandoned, now_ms, b""))
 
 
 def encode_reply(number: int, reply: Reply) -> list[bytes]:

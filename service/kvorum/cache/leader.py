@@ -3,6 +3,7 @@ The leader's side of the cache: why it may miss, but never lies (docs/design.md#
 
 - Entries belong to one leadership, which begins without any. So none outlives a write that another leader has done.
 - A write is answered after a quorum has confirmed the leadership. So no other leader can hold an older value.
+  For a set or a delete, the client may ask that quorum itself.
 - A read is answered if a quorum has confirmed the leadership since it came, or for a plain read a moment before.
 """
 
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 
     from kvorum.cache.caches import Caches
     from kvorum.cache.requests import Pending, Request
+    from kvorum.cluster._witnesses import Witnesses
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
 
@@ -38,6 +40,9 @@ HUGE_BYTES: Final = 256 * 1024
 PACED_S: Final = 1.0
 """For so long after a large reply, reads of one key take turns too."""
 
+_WITNESSED: Final = (Kind.SET, Kind.DELETE)
+"""These do the same whatever the cache holds. A deposed leader may hold writes that nobody has acknowledged."""
+
 _LEADER_CHANGED: Final = Refusal(ErrorCode.UNAVAILABLE, "the leader has changed, and its cache is empty; retry")
 _NO_TIME: Final = Refusal(ErrorCode.OVERLOADED, "the cache had no time for this request; back off and retry")
 _UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this write to the cache in time; retry")
@@ -46,8 +51,11 @@ _UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this w
 class Leader:
     """See the module text. Every node has one, which is empty while the node does not lead."""
 
-    def __init__(self, consensus: Consensus, dependencies: Dependencies, caches: Caches) -> None:
+    def __init__(
+        self, consensus: Consensus, dependencies: Dependencies, caches: Caches, witnesses: Witnesses | None
+    ) -> None:
         self.caches = caches
+        self._witnesses = witnesses
         self._standing = consensus.standing
         self._reads = consensus.reads
         self._clock = consensus.clock
@@ -174,7 +182,16 @@ class Leader:
             outcome = self.caches.write(request, self._wall_ms())
             self._outcomes.note(request, outcome)
         evicted = yield from self._evict(request.cache, deadline)
-        self._acknowledge(outcome, evicted, pending, deadline, term)
+        if isinstance(outcome, Reply) and self._is_witnessed(request, term):
+            pending.replied(outcome._replace(evicted=evicted) if evicted else outcome)
+        else:
+            self._acknowledge(outcome, evicted, pending, deadline, term)
+
+    def _is_witnessed(self, request: Request, term: int) -> bool:
+        """Safety: this renews no confirmation for plain reads, because only the client hears the witnesses."""
+        if not request.witnesses or request.kind not in _WITNESSED or self._witnesses is None:
+            return False
+        return self._leads_in(term) and self._witnesses.spare_the_round(request.witnesses, self._clock())
 
     def _evict(self, name: bytes, deadline: float) -> Generator[None, None, int]:
         """Gives how many entries this cache has lost. Two steps do for most writes, and need no turn of their own."""

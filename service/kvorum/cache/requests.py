@@ -56,6 +56,8 @@ class Request(NamedTuple):
     """The identities of earlier writes that must not take effect any more."""
     now_ms: int = 0
     """The date of a test that has moved its clock; 0 stands for the leader's date."""
+    witnesses: bytes = b""
+    """The marks of the followers that the client asks. A follower forwards a request without them."""
 
 
 class Reply(NamedTuple):

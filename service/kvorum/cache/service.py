@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from kvorum.cache.requests import Pending, Reply, Request
+    from kvorum.cluster._witnesses import Witnesses
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
@@ -32,9 +33,17 @@ _SWITCHED_OFF: Final = Refusal(
 class CacheService:
     """The cache, as the Thrift edge and the peers see it."""
 
-    def __init__(self, consensus: Consensus, dependencies: Dependencies, caches: Caches, *, redirects: bool) -> None:
+    def __init__(
+        self,
+        consensus: Consensus,
+        dependencies: Dependencies,
+        caches: Caches,
+        *,
+        redirects: bool,
+        witnesses: Witnesses | None = None,
+    ) -> None:
         """With ``redirects``, a follower names the leader to its client instead of forwarding."""
-        self.leader = Leader(consensus, dependencies, caches)
+        self.leader = Leader(consensus, dependencies, caches, witnesses)
         self.get_at_once = self.leader.get_at_once
         self._forwarder = Forwarder(consensus, dependencies.loop.call_soon)
         self._standing = consensus.standing

@@ -18,6 +18,7 @@ from kvorum.routing.catching_up import CatchingUp
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from kvorum.cluster._witnesses import Witnesses
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
@@ -65,8 +66,14 @@ class RoutingManager:
     """Decides when a request may be served here; the edge and the state machine do the serving."""
 
     def __init__(
-        self, settings: RoutingSettings, consensus: Consensus, state: VersionGate, clock: Callable[[], float]
+        self,
+        settings: RoutingSettings,
+        consensus: Consensus,
+        state: VersionGate,
+        clock: Callable[[], float],
+        witnesses: Witnesses | None = None,
     ) -> None:
+        self.witnesses = witnesses
         self.settings = settings
         self.default_level = settings.consistency_level
         self._standing = consensus.standing

@@ -37,11 +37,13 @@ class Routes:
     __slots__ = ("_items_max", "by_name", "fast", "message_bytes_max", "rules", "unknown")
 
     def __init__(self, edge: Edge) -> None:
-        self.by_name = {name.encode(): (edge.methods[name], CALL_TYPES[name]) for name in codec.METHODS}
-        self.fast: dict[int, tuple[FastDecoder, Method, type[Call]]] = {
-            len(name): (decoder, edge.methods[name], CALL_TYPES[name]) for name, decoder in FAST_DECODERS.items()
+        methods = edge.methods | {edge.witness_method.name: edge.witness_method}
+        self.by_name = {name.encode(): (methods[name], CALL_TYPES[name]) for name in codec.METHODS}
+        self.fast: dict[bytes, tuple[FastDecoder, Method, type[Call]]] = {
+            bytes([len(name), ord(name[0])]): (decoder, methods[name], CALL_TYPES[name])
+            for name, decoder in FAST_DECODERS.items()
         }
-        assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length"
+        assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length or first letter"
         self.unknown = edge.unknown_method
         self.rules = {
             name.encode(): codec.list_rules(name, CALL_TYPES[name].list_limits(edge.settings)) for name in codec.METHODS

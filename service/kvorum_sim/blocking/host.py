@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from unittest.mock import patch
 
 from kvorum_client._base import inline
-from kvorum_client._calls import direct
+from kvorum_client._calls import direct, witnesses
 from kvorum_client._connections import line
 from kvorum_client._connections.connection import look_at
 from kvorum_idl._clock import monotonic
@@ -79,6 +79,7 @@ def simulated_system() -> Iterator[None]:
     """Inside the block, lines use virtual time and simulated sockets. Real clients in this process are untouched."""
     with (
         patch.object(direct, "monotonic", _now),
+        patch.object(witnesses, "monotonic", _now),
         patch.object(line, "monotonic", _now),
         patch.object(line, "select", SimpleNamespace(**vars(select) | {"poll": _new_poller})),
     ):

@@ -10,7 +10,7 @@ from kvorum.cache.forwarding import Forwarder
 from kvorum.cache.leader import Leader
 from kvorum.cache.outcomes import Outcomes
 from kvorum.cache.requests import FIRST_WRITE, Reply
-from kvorum_client._calls.cache_templates import Get, Set
+from kvorum_client._calls.cache_templates import Get, Write
 from kvorum_client._connections.line import Line
 from kvorum_sim.probes import Probe
 
@@ -67,13 +67,13 @@ def lookout(world: World) -> Iterator[None]:
 @contextmanager
 def _watched_lines(world: World) -> Iterator[None]:
     exchange = Line.exchange
-    answered: dict[object, str] = {Get: Probe.CACHE_QUICK_GET, Set: Probe.CACHE_QUICK_SET}
+    answered: dict[object, str] = {Get: Probe.CACHE_QUICK_GET, Write: Probe.CACHE_QUICK_SET}
 
-    def watched_exchange(self: Line, method: ReplyReader, sequence: int, request: bytes) -> Any:
-        reply = exchange(self, method, sequence, request)
+    def watched_exchange(self: Line, method: ReplyReader, sequence: int, request: bytes, *more: Any) -> Any:
+        reply = exchange(self, method, sequence, request, *more)
         if reply:
             world.probes[answered.get(method, Probe.CACHE_ON_LINE)] += 1
-        elif method is Set and not self.received:
+        elif method is Write and not self.received:
             world.probes[Probe.CACHE_LATE_SET] += 1
         return reply
 

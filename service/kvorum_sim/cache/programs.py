@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.operations import Consistency
 from kvorum_client import InvalidRequestError, KvorumError, ProtocolViolationError
-from kvorum_client._calls.cache_templates import Requests
+from kvorum_client._calls.cache_templates import Change, Requests
 from kvorum_client.errors import NotOfferedError
 from kvorum_sim.blocking.host import Host
 from kvorum_sim.blocking.threads import in_thread
@@ -147,7 +147,7 @@ class Program:
         if self._chance.random() < 0.2:  # a node reads several keys in a later turn
             fields["keys"] = [call.key, b"never written"]
         elif self._host is not None and call.kind == "plain read":
-            found = await in_thread(lambda: self._cache.try_get(_REQUESTS, call.key))
+            found = await in_thread(lambda: self._cache.try_get(_REQUESTS, [call.key]))
         value = found[0] if found else (await self._run(self._cache.read("cacheGet", fields))).results[0].value
         return None if value is None else int(value)
 
@@ -155,10 +155,10 @@ class Program:
         value, host = b"%d" % call.number, self._host
         if host is not None and call.kind == "SET":
             counts = await in_thread(
-                lambda: self._cache.try_set(_REQUESTS, call.key, value, None, lambda work, _: host.run(work))
+                lambda: self._cache.try_write(_REQUESTS, Change("SET", [call.key], [value], None, 0), host.run)
             )
             if counts:
-                _, dropped = counts
+                dropped = len(counts.dropped or ())
                 call.is_dropped = bool(dropped)
                 return 1 - dropped
         is_never_cleared = call.key.startswith((b"counter", b"lock"))

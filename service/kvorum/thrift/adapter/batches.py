@@ -68,7 +68,7 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
         for i, key in enumerate(self.keys):
             if not 0 < len(key) <= edge.key_bytes_max:
                 check_key(key, edge.key_bytes_max, f"keys[{i}]")
-        self.ask_routing(request.consistency, self.version)
+        self.ask_routing(request.consistency, self.version, request.witnesses)
 
     @property
     def keys_read(self) -> tuple[bytes, list[bytes]]:
@@ -137,7 +137,7 @@ class KeysCall(RangeCall, method="getKeys"):
         """Judge and ask routing."""
         self.query, self.version, self.count_only = self._query(request), request.read_version, request.count_only
         self.with_sizes = request.with_sizes
-        self.ask_routing(request.consistency, self.version)
+        self.ask_routing(request.consistency, self.version, request.witnesses)
 
     def _ending_before(self, end: bytes | None) -> Request:
         return self.request._replace(end_key=end)

@@ -180,6 +180,7 @@ class CacheWriteCall(CacheCall, method="cacheWrite"):
             identity=_identity_of(request),
             abandoned=_checked_abandoned(request.abandoned or b""),
             now_ms=request.now_ms or 0,
+            witnesses=request.witnesses,
         )
         self.ask(asked)
 

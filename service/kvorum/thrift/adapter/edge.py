@@ -83,6 +83,8 @@ class Edge:
         self.key_bytes_max = settings.key_bytes_max
         self.value_bytes_max = settings.value_bytes_max
         self.methods = {name: Method(name) for name in codec.METHODS}
+        self.witness_method = self.methods.pop("witness")
+        """Counted apart: each of its calls is a part of a request to another node."""
         self.unknown_method = Method(UNKNOWN_METHOD)
         self.access = Access()
         self.admission = self._new_admission(logger)

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from kvorum import __version__
 from kvorum.core.errors import ErrorCode
+from kvorum.core.operations import Consistency
 from kvorum.thrift import diagnostics
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.histories import newest_point
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForClients, ForEverybody
 from kvorum.thrift.adapter.validation import checked_family, refuse
 from kvorum.thrift.protocol.codec import Request, encode_reply, payload
+from kvorum.thrift.protocol.replies import witness_reply
 
 
 class PingCall(ForEverybody, Call, method="ping"):
@@ -124,7 +126,21 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         edge = self.connection.edge
         status = {**diagnostics.status(edge.routing.report()), "shares_watches": True}
         status["history"] = newest_point(edge.state) or None
+        # At a weaker default level most reads need no round, so witnesses would only slow them down.
+        if edge.routing.witnesses is not None and edge.routing.default_level == Consistency.READ_INDEX:
+            status["witness_mark"] = edge.routing.witnesses.own_mark() or None
         self.connection.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
             status = {**status, "overview": edge.overview(self.connection.rights)}
         self.answer(**{"server_version": __version__, "cluster_version": edge.state.cluster_version, **status})
+
+
+class WitnessCall(ForEverybody, Call, method="witness"):
+    """witness: the mark of this node's process and term (contract section 3.11)."""
+
+    __slots__ = ()
+
+    def start(self) -> None:
+        """The request has no field to check."""
+        witnesses = self.connection.edge.routing.witnesses
+        self.finish(witness_reply(self.seqid, b"" if witnesses is None else witnesses.own_mark()))

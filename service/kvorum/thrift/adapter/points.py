@@ -44,12 +44,12 @@ class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read the key."""
-        key, family, _, _ = self.request
+        key, family, _, _, _ = self.request
         return None if key is None else rights.key(Right.READ, family, key)
 
     def start(self) -> None:
         """`Call.start`, the checks and `ask_routing` in one function, for this is the most frequent read."""
-        key, family, deadline_ms, consistency = self.request
+        key, family, deadline_ms, consistency, marks = self.request
         if key is None:
             refuse_missing("key")
         edge = self.connection.edge
@@ -66,7 +66,7 @@ class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
         self.versioned = consistency
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
-        if routing.read(level, self, received, deadline):
+        if (marks and self.is_witnessed(marks)) or routing.read(level, self, received, deadline):
             self.permitted()
 
     @property

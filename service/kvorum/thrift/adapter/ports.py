@@ -8,6 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from kvorum.cache.requests import Pending, Request
+    from kvorum.cluster._witnesses import Witnesses
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
@@ -22,6 +23,7 @@ class Routing(Protocol):
     """What the edge needs of `routing.manager.RoutingManager`."""
 
     default_level: str
+    witnesses: Witnesses | None
 
     def write(self, body: bytes, pending: PendingWrite, received: float, deadline: float) -> None:
         """Take one write; tells ``pending`` exactly once, perhaps before it returns."""

@@ -94,7 +94,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
         """Judge and ask routing."""
         self._judge(request, None)
         self.versioned = bool(request.consistency)
-        self.ask_routing(request.consistency)
+        self.ask_routing(request.consistency, marks=request.witnesses)
 
     def _judge(self, request: Request, version: Index | None) -> None:
         self.query, self.version, self.paged = self._query(request), version, request.appended

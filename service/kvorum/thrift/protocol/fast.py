@@ -9,7 +9,7 @@ property test holds the two equal.
 from __future__ import annotations
 
 import struct
-from functools import cache
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.operations import CONSISTENCY_ALIASES
@@ -55,12 +55,24 @@ def _decode_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
         end = start + length
         level = _GET_ENDINGS.get(data[end : end + _GET_ENDING_BYTES_MAX + 1])
         if level is not None and call == b"\x80\x01\0\x01\0\0\0\x03get" and field == b"\x0c\0\x01\x0b\0\x01":
-            return len(data), seqid, (data[start:end], b"", None, level)
+            return len(data), seqid, (data[start:end], b"", None, level, b"")
     return _read_get(data, at)
 
 
-FAST_DECODERS: Final[dict[str, FastDecoder]] = {"get": _decode_get} | {
-    method: request_reader(method)
-    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "cacheGet")
+FEW_KEYS: Final = 16
+"""A call of the cache with more keys takes the general way, which counts the memory of its lists."""
+
+
+def _decode_few_keys(read: Reader, data: bytes, at: int) -> tuple[int, bytes, Request] | None:
+    return read(data, at, FEW_KEYS)
+
+
+FAST_DECODERS: Final[dict[str, FastDecoder]] = {
+    "get": _decode_get,
+    **{method: partial(_decode_few_keys, request_reader(method)) for method in ("cacheGet", "cacheWrite")},
+    **{
+        method: request_reader(method)
+        for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "witness")
+    },
 }
-"""Tried first. By method name; the names differ in length, so one byte of a message tells which to try."""
+"""Tried first. By method name; the length of a name and its first letter tell which to try."""

@@ -140,6 +140,16 @@ def cache_written_reply(seqid: bytes, changed: int, evicted: int) -> bytes:
     return _WRITTEN_HEAD + seqid + counts + _WRITTEN_TAIL
 
 
+_WITNESS_HEAD, _WITNESS_MIDDLE, _WITNESS_TAIL = _cut(
+    encode_reply("witness", _SEQID, {"success": True, "witness_mark": _MARK}), _SEQID, _u32(len(_MARK)) + _MARK
+)
+
+
+def witness_reply(seqid: bytes, mark: bytes) -> bytes:
+    """Reply of witness."""
+    return b"".join((_WITNESS_HEAD, seqid, _WITNESS_MIDDLE, _u32(len(mark)), mark, _WITNESS_TAIL))
+
+
 class RangeTemplate:
     """Reply of getRange or snapshotGetRange around pairs that the caller encodes with `encode_pair`."""
 

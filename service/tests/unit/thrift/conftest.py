@@ -81,6 +81,7 @@ class DecidedRouting:
     def __init__(self, executor: KvStoreExecutor) -> None:
         self.executor = executor
         self.default_level = "read_index"
+        self.witnesses = None
         self.hold_writes = False
         self.hold_reads = False
         self.recent_after = 0.0

@@ -186,10 +186,10 @@ class MemoryEntries:
 
     # --- numbers ------------------------------------------------------------------------------------------------------
 
-    async def increment(self, name: Name, delta: Any, until: float | None = None) -> Any:
+    async def increment(self, name: Name, delta: Any, until: float | None = None, *, was_refused: bool = False) -> Any:
         """Add to a number, and return the sum. A missing key gives None, or with ``until`` begins at 0."""
         while True:
-            if _is_counter(delta):
+            if _is_counter(delta) and not was_refused:
                 try:
                     return await self._add_at_the_leader(name, delta, until)
                 except KvorumError as problem:
@@ -198,6 +198,7 @@ class MemoryEntries:
             is_done, total = await self._add_here(name, delta, until)
             if is_done:
                 return total
+            was_refused = False
 
     async def _add_at_the_leader(self, name: Name, delta: int, until: float | None) -> int | None:
         if until is None:

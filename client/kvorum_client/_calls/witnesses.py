@@ -1,0 +1,130 @@
+"""
+The client's side of a quorum round that a blocking caller makes itself (docs/design.md#one-round-trip).
+
+The request names the marks that some followers have given in their status. The caller asks those *witnesses* for their
+marks again while it waits for the leader. Safety: no reply to such a request counts unless `Round.confirms`.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client._base import times
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client._calls.calls import Sent
+from kvorum_client._calls.prepared import BOOL, CALL, END, REPLY, STRING, STRUCT, field, message, u32
+from kvorum_client._connections.wire import Method
+from kvorum_idl._clock import monotonic
+
+if TYPE_CHECKING:
+    import selectors
+
+    from kvorum_client._connections.line import Line
+    from kvorum_client._connections.pool import NodePool
+    from kvorum_client._topology.leader import LeaderTracker
+
+ROUNDS_BEFORE_DIAL: Final = 32
+"""A program looks for witnesses after it has waited for so many rounds. Fewer would not pay for a connection."""
+
+_METHOD: Final = Method("witness")
+_QUESTION: Final = message(CALL, b"witness")
+_NO_FIELDS: Final = field(STRUCT, 1) + END
+_ANSWER: Final = message(REPLY, b"witness")
+_BEFORE_MARK: Final = field(STRUCT, 0) + field(BOOL, 1) + b"\1" + field(STRING, 57)
+
+
+def repeats_mark(answer: bytes, sequence: int, mark: bytes) -> bool:
+    """Whether these bytes answer this very question, with the mark that the leader was told."""
+    return answer == b"".join((_ANSWER, u32(sequence), _BEFORE_MARK, u32(len(mark)), mark, END))
+
+
+class Witnesses:
+    """Those of one client. Any thread may use them; while one thread has their lines, the others go without."""
+
+    def __init__(self, nodes: LeaderTracker) -> None:
+        self.nodes = nodes
+        self.selector: selectors.BaseSelector | None = None
+        self.credit_s = times.WITNESS_S
+        """How long a caller may still wait for witnesses. So a slow one costs no more time than it has saved."""
+        self._rounds = 0
+        self._sought_at = -math.inf
+
+    def round_for(self, leader: NodePool, now: float) -> Round | None:
+        """Take the lines for a call that has begun; None if the leader has to make the round."""
+        quorum = self.nodes.quorum
+        if quorum is None or quorum.leader is not leader:
+            return None
+        questions: list[tuple[NodePool, bytes, Line, int]] = []
+        for pool, mark in quorum.witnesses:
+            line = pool.lines.take()
+            if line is None:
+                for other, _, taken, _ in questions:
+                    other.lines.give_back(taken)
+                return None
+            questions.append((pool, mark, line, line.connection.next_sequence()))
+        return Round(self, quorum.marks, questions, now)
+
+    def missed(self, line: Line, now: float) -> None:
+        """A call on this line was answered in time, but after the leader's round."""
+        self._rounds += 1
+        gap_s = times.QUESTION_S if self.nodes.quorum is None else times.USUAL_REPLY_S
+        if self._rounds >= ROUNDS_BEFORE_DIAL and now >= self._sought_at + gap_s:
+            self._sought_at = now
+            line.loop.call_soon_threadsafe(self._seek)
+
+    def _seek(self) -> None:
+        if self.nodes.quorum is None:
+            self.nodes.seek_witnesses()
+        self.lend()
+
+    def lend(self) -> None:
+        """On the loop: have the lines ready for the next call."""
+        if self.nodes.quorum is not None and self.selector is not None:
+            for pool, _ in self.nodes.quorum.witnesses:
+                pool.lend(self.selector, needs_login=False)
+
+    def dismiss(self, question: Sent) -> None:
+        """On the loop: take back the line of a witness that has failed, and choose another witness."""
+        question.discard(_METHOD)
+        self.credit_s = times.WITNESS_S
+        self.nodes.dismiss(question.pool)
+
+
+class Round:
+    """The questions of one call. If its caller is interrupted, the lines are lost, and the loop closes them."""
+
+    __slots__ = ("_began", "_questions", "_witnesses", "marks")
+
+    def __init__(
+        self, witnesses: Witnesses, marks: bytes, questions: list[tuple[NodePool, bytes, Line, int]], began: float
+    ) -> None:
+        self._witnesses = witnesses
+        self.marks = marks
+        self._questions = questions
+        self._began = began
+
+    def ask(self) -> None:
+        """Send the questions."""
+        for _, _, line, sequence in self._questions:
+            try:
+                line.send(_QUESTION + u32(sequence) + _NO_FIELDS)
+            except OSError as problem:  # no answer will come
+                pass_on(problem)
+
+    def confirms(self) -> bool:
+        """Wait for the answers, after the leader's reply: whether every witness has repeated its mark."""
+        witnesses, now = self._witnesses, monotonic()
+        saved_s = now - self._began  # about what the leader's round would have taken
+        until = now + min(witnesses.credit_s + saved_s, times.WITNESS_S)
+        all_agree = True
+        for pool, mark, line, sequence in self._questions:
+            if repeats_mark(line.receive(max(0.0, until - now)), sequence, mark):
+                line.connection.heard_at = now = monotonic()
+                witnesses.credit_s = until - now
+                pool.lines.give_back(line)
+            else:
+                all_agree, now = False, monotonic()
+                question = Sent(pool, line, sequence, self._began, times.QUESTION_S)
+                line.loop.call_soon_threadsafe(witnesses.dismiss, question)
+        return all_agree

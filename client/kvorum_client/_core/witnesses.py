@@ -1,0 +1,62 @@
+"""Which followers a blocking caller asks beside the leader (docs/design.md#one-round-trip). Pure."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, NamedTuple
+
+if TYPE_CHECKING:
+    from kvorum_client._core.topology import Topology
+    from kvorum_client.results import NodeStatus
+
+
+class Choice(NamedTuple):
+    """Either witnesses, or the addresses that may bring some."""
+
+    marks: dict[str, str]
+    """By the address of each witness. Together with the target they are a quorum."""
+    wanted: list[str]
+
+
+def choose(topology: Topology, now: float) -> Choice:
+    """Take as few followers as a quorum needs, and dial only those that are lacking."""
+    fit = {endpoint: status for endpoint, status in topology.fit(now).items() if _mark(status)}
+    if topology.target is None or (target := fit.get(topology.target)) is None:
+        return Choice({}, [])
+    voters = {member.node_id: member.kv_endpoint for member in target.members if member.voter}
+    needed = len(voters) // 2
+    followers = {node_id: own for node_id, own in voters.items() if node_id != target.leader_id}
+    ways = _ways(topology, fit, followers)
+    if target.role != "leader":
+        wanted = [own for node_id, own in voters.items() if node_id == target.leader_id]
+    elif len(ways) >= needed:
+        return Choice({endpoint: _mark(fit[endpoint]) for endpoint in [*ways.values()][:needed]}, [])
+    else:
+        wanted = _next_to_dial(topology, followers, ways)
+    return Choice({}, wanted if needed and _may_dial(topology, now) else [])
+
+
+def _mark(status: NodeStatus) -> str:
+    """Empty from releases before 0.9.0."""
+    return getattr(status, "_witness_mark", None) or ""
+
+
+def _ways(topology: Topology, fit: dict[str, NodeStatus], followers: dict[int, str]) -> dict[int, str]:
+    """One address for each follower that can serve, the best first. After a failure, it must give a new status."""
+    addresses = [topology.addresses[endpoint] for endpoint in fit]
+    ways: dict[int, str] = {}
+    for address in sorted(addresses, key=lambda each: (each.dismissed_at, each.took_s)):
+        node_id = fit[address.endpoint].node_id
+        if node_id in followers and topology.nodes[node_id].status_at > address.dismissed_at:
+            ways.setdefault(node_id, address.endpoint)
+    return ways
+
+
+def _next_to_dial(topology: Topology, followers: dict[int, str], ways: dict[int, str]) -> list[str]:
+    """One follower's own address. A follower that the client has not met comes first: the other may have failed."""
+    new = [node_id for node_id, own in followers.items() if node_id not in ways and own not in topology.addresses]
+    return [followers[min(new, key=topology.nodes.__contains__)]] if new else []
+
+
+def _may_dial(topology: Topology, now: float) -> bool:
+    """An answer that is awaited may bring a witness. And after slow handshakes or overload, a dial can wait."""
+    return not any(each.asking or now < each.paced_until for each in topology.addresses.values())
