@@ -140,7 +140,7 @@ def test_what_an_earlier_release_clears_or_overwrites_heals(kvorum_db):
     assert (held(cache, keys), kvorum_db.count()) == (keys[5:], 3 * 5 + 1)
 
 
-@pytest.mark.parametrize("given", [0, -1, 1.5, "1 GB", True])
+@pytest.mark.parametrize("given", [0, -1, 1.5, "1 Gbit", True])
 def test_a_wrong_budget_is_named(kvorum_db, given):
     """When the cache is made."""
     with pytest.raises(ValueError, match="max_bytes must be a whole number"):

@@ -46,6 +46,7 @@ def test_django_understands_text(caplog):
     entries = ["1000", "1e5", "None", "0", 2.5]
     limits = [of_django(OPTIONS={"MAX_ENTRIES": each})._limits[0] for each in entries]
     assert limits == [1000, 100_000, math.inf, math.inf, 2]
+    assert of_django(OPTIONS={"MAX_BYTES": "64Mi"})._limits[1] == 64 << 20
     assert [of_django(OPTIONS={"MAX_BYTES": each})._limits[1] for each in (" 30_000", "None")] == [30_000, math.inf]
     flags = ["False", "0", "off", "True", "1"]
     ignores = [of_django(OPTIONS={"IGNORE_EXCEPTIONS": each})._ignores_outages for each in flags]
@@ -57,7 +58,7 @@ def test_django_understands_text(caplog):
 @pytest.mark.parametrize(
     ("params", "words"),
     [
-        ({"TIMEOUT": "5m"}, "TIMEOUT must be a number of seconds, not '5m'; it counts as 300"),
+        ({"TIMEOUT": "1M"}, "TIMEOUT must be a number of seconds, not '1M'; it counts as 300"),
         ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'; it counts as 300"),
         ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'; it counts as True"),
         ({"MAX_BYTES": 1000}, "move it into OPTIONS"),

@@ -403,7 +403,7 @@ async def test_settings_are_read_as_people_type_them(db, config, capacity):
         ({"expiry": "redis://:secret@host"}, "expiry must be a number of seconds"),
         ({"expiry": 0}, "expiry must be 0.1 s to ten years"),
         ({"group_expiry": "-1"}, "group_expiry must be more than 0"),
-        ({"bytes_per_minute": "50 MB"}, "bytes_per_minute must be a whole number"),
+        ({"bytes_per_minute": "50 Mbit"}, "bytes_per_minute must be a whole number"),
         ({"channel_capacity": "a=1"}, "channel_capacity must be a dict"),
         ({"channel_capacity": {"a": "many"}}, "a value of channel_capacity must be"),
         ({"channel_capacity": {re.compile(b"a"): 1}}, "a key of channel_capacity must be text"),

@@ -136,7 +136,8 @@ def test_a_lock_ends_at_its_timeout():
 
 
 @pytest.mark.parametrize(
-    ("options", "text"), [({"CLIENT_CLASS": "a"}, "remove CLIENT_CLASS"), ({"MAX_BYTES": "1 GB"}, "MAX_BYTES must be")]
+    ("options", "text"),
+    [({"CLIENT_CLASS": "a"}, "remove CLIENT_CLASS"), ({"MAX_BYTES": "1 Gbit"}, "MAX_BYTES must be")],
 )
 def test_wrong_options_say_what_to_do(options, text):
     """When the cache is made."""

@@ -159,7 +159,7 @@ async def test_settings_may_be_text():
 @pytest.mark.parametrize(
     ("name", "value"),
     [
-        ("bytes_per_minute", "50 MB"),
+        ("bytes_per_minute", "50 Mbit"),
         ("bytes_per_minute", -1),
         ("write_only", "redis://:secret@host"),
         ("channel", {"password": "secret"}),

@@ -6,7 +6,7 @@ import os
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._toolkit import hide_secrets
-from kvorum_client.backends._base.settings import budget, is_unset, means_none, warn_once, whole_number
+from kvorum_client.backends._base.settings import budget, byte_budget, is_unset, means_none, warn_once, whole_number
 from kvorum_client.database import AsyncDatabase, Database
 from kvorum_client.toolkit import check_url
 
@@ -56,11 +56,7 @@ def _warn_of_misplaced(config: Mapping[str, Any]) -> None:
 
 def limits_of(threshold: object, max_bytes: object) -> tuple[float, float]:
     """The budget in entries and in bytes."""
-    entries = _number("CACHE_THRESHOLD", threshold, least=0)
-    return budget("CACHE_THRESHOLD", entries or None), budget("max_bytes", _number("max_bytes", max_bytes, least=1))
-
-
-def _number(name: str, given: object, least: int) -> int | None:
-    if is_unset(given) or means_none(given):
-        return None
-    return whole_number(name, given, least=least)
+    has_threshold = not (is_unset(threshold) or means_none(threshold))
+    entries = whole_number("CACHE_THRESHOLD", threshold, least=0) if has_threshold else 0
+    bytes_max = byte_budget("max_bytes", None if is_unset(max_bytes) else max_bytes)
+    return budget("CACHE_THRESHOLD", entries or None), bytes_max

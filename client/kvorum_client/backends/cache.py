@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.backends._base import subspaces
-from kvorum_client.backends._base.settings import budget, flag
+from kvorum_client.backends._base.settings import budget, byte_budget, flag
 from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.values import fitting
@@ -36,12 +36,14 @@ class Cache:
         db: str | Database | None = None,
         name: str = "default",
         *,
-        max_bytes: int | None = None,
+        max_bytes: int | str | None = None,
         max_entries: int | None = None,
         in_memory: bool = False,
     ) -> None:
         self._connection, self._name = Connection(db), name
-        self._limits = budget("max_entries", max_entries), budget("max_bytes", max_bytes)
+        if not isinstance(max_bytes, str):
+            budget("max_bytes", max_bytes)  # refuses True, which the frameworks take as 1
+        self._limits = budget("max_entries", max_entries), byte_budget("max_bytes", max_bytes)
         self._is_in_memory = flag("in_memory", in_memory)
         self._opened: BlockingCache | None = None
 

@@ -89,7 +89,7 @@ class KvorumCache(BaseCache):
         url: Source = None,
         key_prefix: str | Callable[[], str] = "",
         threshold: int = 0,
-        max_bytes: int | None = None,
+        max_bytes: int | str | None = None,
         *,
         in_memory: bool = False,
         **options: Any,

@@ -18,6 +18,7 @@ from kvorum_client.celery._link import Link, log, log_dead_letters
 from kvorum_client.celery._stored import PAGE, Entry, Store, parts
 from kvorum_client.database import KeptLease
 from kvorum_client.toolkit import LEASE_TTL
+from kvorum_idl._quantities import parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -34,7 +35,7 @@ class Life:
     def __init__(self, link: Link, option: Any, on_lost: Callable[[], None]) -> None:
         ttl = 0.0
         with contextlib.suppress(TypeError, ValueError):
-            ttl = float(option)
+            ttl = parse_duration(str(option)) or float(option)
         if not LEASE_TTL[0] <= ttl <= LEASE_TTL[1]:
             msg = f"the transport option lease is {option!r}; it must be a number of seconds, from {LEASE_TTL[2]}"
             raise ValueError(msg)

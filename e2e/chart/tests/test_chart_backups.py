@@ -243,6 +243,13 @@ def test_archiver_takes_its_new_settings_from_variables(monkeypatch):
     assert given["health_file"]
 
 
+def test_archiver_outlasts_a_drain_that_has_a_unit():
+    """The chart reads the time as a node does."""
+    found = objects(*BUCKET, ARCHIVE, "config.discovery.drain_seconds=1 minute 30s")
+    (container,) = found["Deployment", "kvorum-archive"]["spec"]["template"]["spec"]["containers"]
+    assert "97s" in [variable["value"] for variable in container["env"]]
+
+
 def test_probes_of_the_archiver_ask_its_file_and_pass_with_an_older_image(tmp_path):
     """The archiver has begun, and has stored nothing."""
     (container,) = objects(*BUCKET, ARCHIVE, PROVE)["Deployment", "kvorum-archive"]["spec"]["template"]["spec"][

@@ -60,6 +60,7 @@ def test_node_gets_the_size_that_was_written(file, size, tmp_path):
         ("resources: {limits: {memory: 268435456}}", 16 * MI),
         ("resources: {limits: {memory: '32e7'}}", 20 * 10**6),
         ("{resources: {limits: {memory: 1Gi}}, config: {rocksdb: {block_cache_size_mb: 512}}}", 64 * MI),
+        ("{resources: {limits: {memory: 1Gi}}, config: {rocksdb: {block_cache_size_mb: 0.5 GiB}}}", 64 * MI),
     ],
 )
 def test_default_shrinks_to_the_memory_and_is_never_refused(file, size, tmp_path):

@@ -1,7 +1,16 @@
 {{- include "kvorum.defaults" . }}
 
 {{- /* When a release is deleted, the nodes go on serving while they drain, and then hand the leadership on. */}}
-{{- define "kvorum.archive.lingerSeconds" -}}{{ add 7 (int (dig "discovery" "drain_seconds" 3 .Values.config)) }}{{- end -}}
+{{- define "kvorum.archive.lingerSeconds" -}}
+{{- $drain := dig "discovery" "drain_seconds" 3 (.Values.config | default dict) -}}
+{{- if kindIs "string" $drain -}}
+{{- /* Helm reads a duration only to move a date, and only with short units. */ -}}
+{{- $duration := regexReplaceAll "(ec|in)[a-z]*|illi|and|[ ,]" (lower $drain) "" -}}
+{{- $start := toDate "2006" "2000" -}}
+{{- $drain = sub (dateModify $duration $start | unixEpoch) (unixEpoch $start) -}}
+{{- end -}}
+{{- add 7 (int $drain) -}}
+{{- end -}}
 
 {{- /* Variables instead of flags, because an image of 0.4.0 passes over them. */}}
 {{- define "kvorum.archive.env" -}}

@@ -14,6 +14,7 @@ import typer
 from kvorum.cli.byte_keys import STDIN, read_stdin
 from kvorum.cli.declare import Parser
 from kvorum.cli.output import usage_error
+from kvorum_idl._quantities import parse_duration
 
 
 class JsonOption(NamedTuple):
@@ -89,3 +90,9 @@ def read_time(flag: str, text: str | None) -> datetime | float | None:
     if moment is None or moment.tzinfo is None:
         usage_error(f"{flag} needs a number of seconds, or a time with its zone as in 2030-01-31T09:00Z, not {text!r}")
     return moment
+
+
+def read_expiry(text: str | None) -> datetime | float | None:
+    """``--expires``, which also takes a duration."""
+    seconds = parse_duration(text or "")
+    return read_time("--expires", text) if seconds is None else seconds

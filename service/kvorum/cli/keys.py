@@ -10,6 +10,7 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from kvorum.cli._times import as_time
 from kvorum.cli.byte_keys import FirstReleaseKeys, Keys
 from kvorum.cli.declare import Shared, command, option
 from kvorum.cli.output import run_async, usage_error, write_bytes
@@ -100,7 +101,12 @@ def set_key(
         ),
     ],
     ttl: Annotated[
-        float | None, typer.Option("--ttl", help="The key expires after this many seconds, unless it is written again.")
+        float | None,
+        typer.Option(
+            "--ttl",
+            help="The key expires after this time, such as 30 (seconds) or 2h, unless it is written again.",
+            **as_time(),
+        ),
     ] = None,
     lease_id: Annotated[
         int | None, typer.Option("--lease", help="The key expires with this lease, unless the key is written again.")

@@ -6,6 +6,7 @@ from typing import Annotated, Final
 
 import typer
 
+from kvorum.cli._times import as_time
 from kvorum.cli.declare import command
 from kvorum.cli.output import print_json, usage_error
 from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, target_from, url_option
@@ -30,7 +31,10 @@ async def grant(
     target: Target,
     ttl: Annotated[
         float,
-        typer.Argument(help="Seconds until the lease expires unless it is renewed, from 1 second to a year.", min=1),
+        typer.Argument(
+            help="Seconds until the lease expires unless it is renewed, from 1 second to a year.",
+            **as_time(least=1, metavar=None),
+        ),
     ],
 ) -> None:
     """Create a lease and print its id. Attach keys to the lease with kvorum set --lease."""

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from kvorum.cli._times import as_time
 from kvorum.cli.declare import Parser, command
 from kvorum.cli.notation import read_key
 from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
@@ -75,18 +76,21 @@ def lock(
     name: Annotated[str, typer.Argument(help="The name of the lock, as programs write it: a string or a tuple.")],
     command: Annotated[list[str], typer.Argument(help="The program and its arguments, after --.")],
     ttl: Annotated[
-        float, typer.Option("--ttl", help="Seconds until the lock expires if its holder dies.", min=1)
+        float, typer.Option("--ttl", help="Seconds until the lock expires if its holder dies.", **as_time(least=1))
     ] = 10.0,
     wait: Annotated[
         float | None,
         typer.Option(
             "--wait",
             help="Seconds to wait for the lock. With 0, take the lock only if it is free. Default: wait forever.",
-            min=0,
+            **as_time(least=0),
         ),
     ] = None,
     kill_after: Annotated[
-        float, typer.Option("--kill-after", help="Seconds from SIGTERM to SIGKILL when the command must end.", min=0)
+        float,
+        typer.Option(
+            "--kill-after", help="Seconds from SIGTERM to SIGKILL when the command must end.", **as_time(least=0)
+        ),
     ] = 1.0,
 ) -> None:
     """

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import re
-from typing import Annotated, Final
+from typing import Annotated
 
 import typer
 
@@ -13,8 +12,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL
 from kvorum_client.celery import _old_results
 from kvorum_idl._clock import wall
-
-UNITS_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
+from kvorum_idl._quantities import parse_duration
 
 
 @command("purge-results", BY_URL)
@@ -55,7 +53,7 @@ async def purge(
 
 
 def _seconds(age: str) -> float:
-    found = re.fullmatch(r"([0-9]{1,9})([smhd])", age)
-    if found is None:
-        usage_error(f"--older-than needs a whole number with s, m, h or d, as in 2h, not {age!r}")
-    return int(found[1]) * UNITS_S[found[2]]
+    seconds = parse_duration(age)
+    if seconds is None:
+        usage_error(f"--older-than needs a number with s, m (minutes), h, d or w, as in 2h, not {age!r}")
+    return seconds

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import typer
 
 from kvorum.admin.client import AdminClient
+from kvorum.cli._times import as_time
 from kvorum.cli.declare import Shared, option
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import OutputFormat, fail, note, print_json, read_endpoints, say_waiting, usage_error
@@ -122,7 +123,7 @@ def url_option(text: str, *, required: bool = False, envvar: str | None = None) 
 
 def timeout_option(default: float, text: str, most: float | None = 600.0) -> Parameter:
     """``--timeout`` with this help."""
-    return option("timeout", float, default, "--timeout", help=text, min=0.1, max=most)
+    return option("timeout", float, default, "--timeout", help=text, **as_time(least=0.1, most=most))
 
 
 ENDPOINTS: Final = option(

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
+from kvorum.cli._times import as_time
 from kvorum.cli.declare import command
-from kvorum.cli.job_options import ARGS, KWARGS, META, EnqueueParser, read_time
+from kvorum.cli.job_options import ARGS, KWARGS, META, EnqueueParser, read_expiry, read_time
 from kvorum.cli.notation import show_json
 from kvorum.cli.output import fail, note, print_json, usage_error, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
@@ -88,7 +89,9 @@ async def enqueue(
     kwargs: Annotated[str, KWARGS.option("The keyword arguments")] = "{}",
     queue: Annotated[str, typer.Option(help="The queue. The command can't know the task's own queue.")] = "default",
     priority: Annotated[int, typer.Option(help="From -100 to 100. Higher priorities run first.")] = 0,
-    delay: Annotated[float | None, typer.Option(metavar="SECONDS", help="Run the job after this delay.")] = None,
+    delay: Annotated[
+        float | None, typer.Option(help="Run the job after this delay, such as 30 (seconds) or 2h.", **as_time())
+    ] = None,
     at: Annotated[
         str | None,
         typer.Option(metavar="TIME", help="Run the job at this time: 2030-01-31T09:00Z, or seconds since 1970."),
@@ -102,12 +105,16 @@ async def enqueue(
     ] = None,
     expires: Annotated[
         str | None,
-        typer.Option(metavar="SECONDS|TIME", help="The job must begin within these seconds, or by this time."),
+        typer.Option(
+            metavar="TIME", help="The job must begin within this time, such as 30 (seconds) or 2h, or by this moment."
+        ),
     ] = None,
     timeout_s: Annotated[
         float | None,
         typer.Option(
-            "--timeout", metavar="SECONDS", help="Stop an attempt after this time. Default: as the task says."
+            "--timeout",
+            help="Stop an attempt after this time, such as 30 (seconds) or 2h. Default: as the task says.",
+            **as_time(),
         ),
     ] = None,
     meta: Annotated[str | None, META.option("Your own notes on the job")] = None,
@@ -119,7 +126,7 @@ async def enqueue(
     """
     positional, named = ARGS.read(args), KWARGS.read(kwargs)
     options: dict[str, Any] = {"queue": queue, "priority": priority, "delay": delay, "after": after}
-    options |= {"at": read_time("--at", at), "expires": read_time("--expires", expires), "meta": META.read(meta)}
+    options |= {"at": read_time("--at", at), "expires": read_expiry(expires), "meta": META.read(meta)}
     options |= {"timeout": timeout_s, "key": None if key is None else keys.read(key)}
     assert keys.target.address is not None
     keys.target.must_exist()

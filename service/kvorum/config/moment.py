@@ -8,18 +8,14 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NoReturn
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
+from kvorum_idl._quantities import parse_duration
+
 END: Final = "end"
 """Instead of a time: as far as the archive goes."""
 
-_UNITS: Final = {
-    "s|secs?|seconds?": 1,
-    "m|mins?|minutes?": 60,
-    "h|hrs?|hours?": 3600,
-    "d|days?": 86_400,
-    "w|wks?|weeks?": 604_800,
-}
-_PART: Final = rf"(\d{{1,6}}(?:\.\d{{1,3}})?) ?({'|'.join(_UNITS)})(?![a-z])"
-_DURATION: Final = re.compile(rf"{_PART}(?:,? ?(?:and )?{_PART}){{0,4}}", re.ASCII)
+_SHORTEST_S: Final = 0.001
+_LONGEST_S: Final = 1e13
+"""A timedelta holds this."""
 _TIME: Final = re.compile(
     r"(?P<day>\d{4}-\d\d-\d\d|\d{8}|today|yesterday)[T ](?P<hour>\d\d?)"
     r"(?P<rest>:\d\d(?::\d\d(?:[.,]\d+)?)?|(?<=\d{8}T\d\d)\d{4})"
@@ -48,21 +44,14 @@ def read_duration(text: str, option: str) -> timedelta:
     Raises:
         ValueError: It is something else, or zero. The message begins with the option.
     """
-    if seconds := _seconds(" ".join(text.split())):
+    seconds = parse_duration(text)
+    if seconds is not None and _SHORTEST_S <= seconds <= _LONGEST_S:
         return timedelta(seconds=seconds)
     message = (
         f"{option}: {text[:60]!r} is no time: give a number above 0 and s, m (minutes), h, d or w, "
         "for example 30d, 1h30m or '7 days'"
     )
     raise ValueError(message)
-
-
-def _seconds(text: str) -> float | None:
-    """None if it is no duration. A capital M may mean months, unless it follows hours."""
-    if not _DURATION.fullmatch(text.lower()) or re.search(r"^[^Hh]*\d ?M(?![A-Za-z])", text):
-        return None
-    parts = re.findall(_PART, text.lower())
-    return sum(float(count) * s for count, unit in parts for names, s in _UNITS.items() if re.fullmatch(names, unit))
 
 
 def read_time_ms(text: str, now_ms: int | None = None) -> int:
@@ -80,7 +69,7 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
     if now_ms is not None and text.lower() == "now":
         return now_ms
     span = re.sub(r"(?i)^an? ", "1 ", text[:-3].rstrip())
-    if now_ms is not None and text.lower().endswith("ago") and (seconds := _seconds(span)) is not None:
+    if now_ms is not None and text.lower().endswith("ago") and (seconds := parse_duration(span)) is not None:
         return max(0, now_ms - round(1000 * seconds))
     found = _TIME.fullmatch(_with_iso_date(text))
     days_back = _DAYS_BACK.get(found["day"].lower()) if found else None
@@ -124,7 +113,7 @@ def _what_is_missing(text: str, *, relative: bool) -> str:
         return f"is no time, only a day: write '{text} 14:05 UTC', with the quotes"
     if relative and re.match(r"\d\d?:\d\d", text):
         return "is no time without its day and zone: write 'today 14:05 UTC' or '2030-01-31 14:05 Europe/Berlin'"
-    if relative and _seconds(span := text.removeprefix("-")) is not None:
+    if relative and parse_duration(span := text.removeprefix("-")) is not None:
         return f"is no time, only a duration: write '{span} ago', with the quotes"
     return "is no time: write 2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin'" + ", or '10m ago'" * relative
 

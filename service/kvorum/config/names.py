@@ -24,6 +24,11 @@ TUNING_SECTIONS: Final = frozenset(
 
 PREDECESSORS_KEYS: Final = frozenset(
     {("rocksdb", key) for key in ("block_size_kb", "max_background_jobs", "bytes_per_sync", "dynamic_level_bytes")}
+    | {
+        ("cache", "cache_index_and_filter_blocks"),
+        ("cache", "pin_l0_filter_and_index_blocks_in_cache"),
+        ("cache", "high_priority_pool_ratio"),
+    }
 )
 """Keys of the predecessor's files that kvorum does not have, although it has the section; never treated as mistyped."""
 

@@ -14,8 +14,9 @@ from typing import TYPE_CHECKING, Final, NamedTuple, get_origin
 
 from pydantic import ValidationError
 
+from kvorum.config._units import doubt_about, in_unit_of, other_spelling
 from kvorum.config.describe import allowed, base_type
-from kvorum.config.names import LISTEN, SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
+from kvorum.config.names import LISTEN, PREDECESSORS_KEYS, SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
 from kvorum.config.settings import FALSE, TRUE
 from kvorum.config.text import clean, clean_path, decode_text
 from kvorum.core.errors import StartupError
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 _PREFIX: Final = "KVORUM_"
 _SEPARATOR: Final = "__"
 _LINE: Final = re.compile(r"at line (\d+)")
+_UNQUOTED_UNIT: Final = re.compile(r"_(bytes|mb|ms|seconds) *= *[\d.]+ ?[A-Za-z]")
 _INJECTED: Final = re.compile(
     r".*_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_[A-Z]+)?|ENV_KVORUM_\w+)=.*|.*_PORT=\w+://.*"
 )
@@ -84,7 +86,7 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
             keys = ", ".join(table) if isinstance(table, dict) else ""
             warnings.append(f"{path}: [{section}] is ignored, the storage engine has no such knobs: {keys}")
             _search(path, (section,), table, mistyped)
-        elif not isinstance(table, dict) and section in SECTIONS:
+        elif not isinstance(table, dict) and section in SECTIONS.keys() - TUNING_SECTIONS:
             msg = f"{path}: {section} = {_shown(table)} is not allowed; it must be a table that begins with [{section}]"
             raise StartupError(msg)
         elif not isinstance(table, dict):
@@ -112,11 +114,12 @@ def _warn_of_section(
 
 
 def _only_tunes(section: str, table: object) -> bool:
-    """The predecessor has a [cache] too. That section is kvorum's if one of its keys is, or resembles one."""
+    """The predecessor has a [cache] too. That section is the predecessor's if all its keys are."""
     if section not in TUNING_SECTIONS:
         return False
-    meant = [intended(section, key) for key in table] if isinstance(table, dict) else []
-    return not any(name is not None and name.section == section for name in meant)
+    if section not in SECTIONS:
+        return True
+    return isinstance(table, dict) and bool(table) and all((section, key) in PREDECESSORS_KEYS for key in table)
 
 
 def _search(path: Path, place: tuple[str, ...], table: object, mistyped: Mistyped) -> None:
@@ -155,6 +158,8 @@ def parse_toml(content: bytes, *, quote: bool = True) -> dict[str, object]:
         found = _LINE.search(str(error))
         line = ": " + ascii(text.split("\n")[int(found[1]) - 1][:200]) if found and quote else ""
         msg = f"not valid TOML: {error}{line}"
+        if _UNQUOTED_UNIT.search(line):
+            msg += '; a value with a unit needs quotes, as in "64Mi" or "30s"'
         raise ValueError(msg) from error
 
 
@@ -265,6 +270,9 @@ def build_sections(values: Values, warnings: list[str]) -> dict[str, Section]:
     Raises:
         StartupError: A known key has a bad value, unless it only tunes the storage engine.
     """
+    for (section, key), said in values.items():
+        if doubt := doubt_about(section, key, said.value):
+            warnings.append(f"{said.source}: {doubt}")
     return {name: _build(name, kind, values, warnings) for name, kind in SECTIONS.items()}
 
 
@@ -272,11 +280,13 @@ def _build(name: str, kind: type[Section], values: Values, warnings: list[str]) 
     given = {key: value for (section, key), value in values.items() if section == name}
     while True:
         try:
-            return kind.model_validate({key: value.value for key, value in given.items()})
+            return kind.model_validate({key: in_unit_of(key, value.value) for key, value in given.items()})
         except ValidationError as error:
             key = str(error.errors()[0]["loc"][0])
             bad = given.pop(key)
-            complaint = bad_value(bad.source, name, key, bad.value, allowed(kind.model_fields[key]))
+            complaint = bad_value(
+                bad.source, name, key, bad.value, allowed(kind.model_fields[key]) + other_spelling(key)
+            )
             if not kind.tuning:
                 raise complaint from None
             warnings.append(f"{complaint}; the default stays")

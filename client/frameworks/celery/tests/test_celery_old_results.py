@@ -41,7 +41,7 @@ def test_only_old_results_of_ended_tasks_go(url, settings, monkeypatch):
     meta = results._get_result_meta({"date_done": "2001-01-01T00:00:00"}, "SUCCESS", None, None)
     results.set(results.get_key_for_task("new"), results.encode(meta | {"date_done": later.isoformat()}))
 
-    assert purge(url, "--older-than", "1h") == {"deleted": 0, "newer": 4, "undated": 1}
+    assert purge(url, "--older-than", "1w") == {"deleted": 0, "newer": 4, "undated": 1}
     with monkeypatch.context() as moved:
         moved.setattr("kvorum.cli.purge_results.wall", later.timestamp)
         assert purge(url, "--older-than", "2h") == {"deleted": 3, "newer": 1, "undated": 1}

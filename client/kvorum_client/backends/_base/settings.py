@@ -13,9 +13,12 @@ from datetime import timedelta
 from typing import Any, Final
 
 from kvorum_client._toolkit import hide_secrets
+from kvorum_idl._quantities import parse_duration, parse_size
 
 _TRUE: Final = ("true", "t", "yes", "y", "on", "1")
 _FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")
+_DOUBTFUL_BYTES: Final = 4096
+"""Up to here, a size without a unit was probably meant as megabytes."""
 
 
 def is_unset(given: object) -> bool:
@@ -38,8 +41,22 @@ def whole_number(name: str, given: object, *, least: int | None = None) -> int:
     return int(number)
 
 
+def size(name: str, given: object) -> int:
+    """Read ``30_000_000``, ``"30MB"`` or ``"64Mi"`` as a number of bytes above 0."""
+    if math.isnan(_number(given)):
+        if size_bytes := parse_size(str(given)):
+            return size_bytes
+        raise _refusal(name, "a whole number of bytes above 0, or a size such as '64Mi' or '30MB'", given)
+    number = whole_number(name, given, least=1)
+    if number <= _DOUBTFUL_BYTES:
+        warn_once(f"{name} = {number} means only {number} bytes; did you mean '{number}Mi'?")
+    return number
+
+
 def seconds(name: str, given: object, *, least: float | None = None) -> float:
-    """Read ``60``, ``"2.5"`` or a timedelta. The result is an int if the number is whole, and may be infinite."""
+    """Read ``60``, ``"2.5"``, ``"5m"`` or a timedelta. The result is an int if it is whole, and may be infinite."""
+    if isinstance(given, str) and (duration_s := parse_duration(given)) is not None:
+        given = duration_s
     number = given.total_seconds() if isinstance(given, timedelta) else _number(given)
     if math.isnan(number):
         raise _refusal(name, "a number of seconds", given)
@@ -65,6 +82,11 @@ def budget(name: str, given: Any) -> float:
         msg = f"{name} must be a whole number above 0, or None for no limit, not {given!r}"
         raise ValueError(msg)
     return math.inf if given is None else float(given)
+
+
+def byte_budget(name: str, given: object) -> float:
+    """A limit of bytes from a setting; None is no limit."""
+    return math.inf if means_none(given) else float(size(name, given))
 
 
 @functools.cache

@@ -10,7 +10,16 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 from kvorum_client._toolkit import hide_secrets
-from kvorum_client.backends._base.settings import budget, flag, is_unset, means_none, seconds, warn_once, whole_number
+from kvorum_client.backends._base.settings import (
+    budget,
+    byte_budget,
+    flag,
+    is_unset,
+    means_none,
+    seconds,
+    warn_once,
+    whole_number,
+)
 from kvorum_client.backends.extras import extra
 from kvorum_client.toolkit import check_url
 
@@ -80,12 +89,11 @@ def _refuse_misplaced(unknown: list[str]) -> None:
 def limits_of(params: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[float, float]:
     """The budget in entries and in bytes."""
     max_entries = _max_entries(params.get("max_entries", options.get("MAX_ENTRIES")))
-    max_bytes = options.get("MAX_BYTES")
     try:
-        max_bytes = None if means_none(max_bytes) else whole_number("MAX_BYTES", max_bytes, least=1)
+        max_bytes = byte_budget("MAX_BYTES", options.get("MAX_BYTES"))
     except ValueError as problem:
         raise ImproperlyConfigured(problem) from None
-    return budget("MAX_ENTRIES", max_entries), budget("MAX_BYTES", max_bytes)
+    return budget("MAX_ENTRIES", max_entries), max_bytes
 
 
 def is_in_memory(options: Mapping[str, Any]) -> bool:

@@ -6,7 +6,7 @@ import re
 import sys
 from typing import Any, Final
 
-from kvorum_client.backends._base.settings import is_unset, seconds, whole_number
+from kvorum_client.backends._base.settings import is_unset, seconds, size, whole_number
 from kvorum_client.backends._messages.topics import BYTES_PER_MINUTE, log
 from kvorum_client.database import AsyncDatabase, Database, Subspace
 from kvorum_client.toolkit import KEY_TTL, check_url
@@ -57,7 +57,9 @@ def check_name(name: str, given: Any) -> None:
 
 def bytes_per_minute_of(given: object) -> int:
     """Read ``bytes_per_minute``."""
-    return BYTES_PER_MINUTE if is_unset(given) else _limit("bytes_per_minute", given, least=1)
+    if is_unset(given):
+        return BYTES_PER_MINUTE
+    return _limit("bytes_per_minute", given, least=1) if isinstance(given, float) else size("bytes_per_minute", given)
 
 
 def capacity_of(given: object, *, has_exceptions: bool) -> int:

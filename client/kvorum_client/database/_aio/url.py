@@ -16,6 +16,7 @@ from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._connections.tls import Tls, absolute
 from kvorum_client._connections.tokens import BLANK, clean
 from kvorum_client.database._aio import url_doubts
+from kvorum_idl._quantities import parse_seconds
 
 VARIABLE: Final = "KVORUM_URL"
 DEFAULT_PORT: Final = 9090
@@ -291,12 +292,9 @@ def _switch(url: str, scheme: str, name: str, text: str | None, *, default: bool
 
 
 def _seconds(url: str, name: str, text: str) -> float:
-    try:
-        seconds = float(text)
-    except ValueError:
-        seconds = -1
-    if not 0 <= seconds < float("inf"):
-        msg = f"{url!r}: {name}={text} is not a number of seconds"
+    seconds = parse_seconds(text)
+    if seconds is None or not 0 <= seconds < float("inf"):
+        msg = f"{url!r}: {name}={text} is not a number of seconds, or a time such as 500ms"
         raise ValueError(msg)
     return seconds
 

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import dataclasses
-import re
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.toolkit import LEASE_TTL
+from kvorum_idl._quantities import parse_seconds
 
 if TYPE_CHECKING:
     import argparse
@@ -16,7 +16,6 @@ if TYPE_CHECKING:
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
 ALIASES: Final = {"warn": "warning", "fatal": "critical"}
 START_METHODS: Final = ("auto", "fork", "spawn")
-UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
 class UsageError(ValueError):
@@ -84,14 +83,11 @@ class Settings:
 
 
 def _seconds(flag: str, text: str) -> float:
-    part = r"(\d+(?:\.\d+)?)(ms|s|m|h)"
-    if re.fullmatch(f"(?:{part})+", text):
-        return sum(float(number) * UNITS_S[unit] for number, unit in re.findall(part, text))
-    try:
-        return float(text)
-    except ValueError:
+    seconds = parse_seconds(text)
+    if seconds is None:
         msg = f"{flag} is a time such as 30, 30s, 2m or 1h30m, not {text!r}"
-        raise UsageError(msg) from None
+        raise UsageError(msg)
+    return seconds
 
 
 def flags(option: dataclasses.Field[Any]) -> list[str]:

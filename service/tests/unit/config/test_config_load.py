@@ -148,9 +148,9 @@ def test_load_section_cache_has_a_setting_beside_the_predecessors_knobs(load: Lo
     """The knobs stay ignored, and a slip in the setting's name is no knob."""
     knob = "[cache]\nhigh_priority_pool_ratio = 0.2\n"
 
-    settings, (warning,) = load(knob + "max_bytes = 4096")
+    settings, (warning,) = load(knob + "max_bytes = 65536")
 
-    assert settings.cache.max_bytes == 4096
+    assert settings.cache.max_bytes == 65536
     assert "high_priority_pool_ratio" in warning
     assert "[cache] is ignored, the storage engine has no such knobs" in load(knob)[1][0]
     assert "did you mean [cache] max_bytes?" in load("[cache]\nmaxbytes = 4096")[1][0]

@@ -78,7 +78,7 @@ def test_spellings_of_one_moment(text):
         ("10m", "is no time"),
         ("1M ago", "is no time"),
         ("2 months ago", "is no time"),
-        ("500ms ago", "is no time"),
+        ("500us ago", "is no time"),
         ("", "is no time"),
     ],
 )
@@ -100,7 +100,9 @@ def test_spellings_of_one_duration(text):
     assert read_duration(text, "--keep-for").total_seconds() == 7 * 86_400
 
 
-@pytest.mark.parametrize("text", ["", "7", "0s", "-1d", "1M", "1 M", "1 month", "1y", "500ms", "7d ago", "7d,", "1,5h"])
+@pytest.mark.parametrize(
+    "text", ["", "7", "0s", "-1d", "1M", "1 M", "1 month", "1y", "9" * 20 + "w", "7d ago", "7d,", "1,5h"]
+)
 def test_doubtful_duration_is_refused_with_the_name_of_its_option(text):
     """Nothing is guessed."""
     with pytest.raises(ValueError, match=r"^--keep-for: .* is no time"):
