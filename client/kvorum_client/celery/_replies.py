@@ -30,7 +30,7 @@ async def purge_page(
     store, (_, end) = Store(space, tr), space.range("queue")
     rows = await tr.snapshot.get_range(begin, end, limit=PAGE)
     entries = [store.entry(key, value) for key, value in rows if WAITING.match(key, len(space.prefix))]
-    results = [entry for entry in entries if is_result(entry)]
+    results = list(filter(is_result, entries))
     old = [entry for entry in results if before is None or entry.at < before]
     if old:
         await store.check_format()

@@ -14,6 +14,8 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
+from kvorum.backup._links import file_behind
+
 if TYPE_CHECKING:
     from kvorum.archiver.copier import Copier
 
@@ -31,7 +33,7 @@ class Health:
 
     def __init__(self, path: Path | None) -> None:
         """Raises OSError if the file cannot be written."""
-        self._path = path
+        self._path = path and file_behind(path)
         self._busy_since: float | None = None
         self._failure: str | None = "the archiver has stored nothing yet"
         self._stored: object = None

@@ -23,18 +23,17 @@ def selector(row: usage.Row, rows: list[usage.Row], url_space: Subspace | None) 
     below = row.place[len(path) :]
     if row.part not in {usage.OTHER, SESSIONS.part} or not below or below.startswith(_OWN_KEYS):
         return ""
-    if any(_overlap(row, other) for other in rows):
+    if _holds_other_parts(row, rows):
         return "(holds other parts too)"
     if row.part == usage.OTHER and not below.startswith(b"\x02"):
         return "(shown only without --url)" if url_space else f"{_raw_option(below)} (without --url)"
     return _tuple_option(row.place, url_space) if url_space else "(shown only with --url)"
 
 
-def _overlap(row: usage.Row, other: usage.Row) -> bool:
+def _holds_other_parts(row: usage.Row, rows: list[usage.Row]) -> bool:
     """A prefix of other keys may surround the sessions, but has no key among them."""
-    if other is row or other.part == usage.OTHER:
-        return False
-    return other.place.startswith(row.place) or row.place.startswith(other.place)
+    homes = [other.place for other in rows if other is not row and other.part != usage.OTHER]
+    return any(home.startswith(row.place) or row.place.startswith(home) for home in homes)
 
 
 def _raw_option(prefix: bytes) -> str:

@@ -21,7 +21,6 @@ from kvorum.archiver.nodes import Nodes
 from kvorum.archiver.process import run_until_stopped
 from kvorum.archiver.secret import Secret
 from kvorum.archiver.supervisor import Supervisor
-from kvorum.backup._links import file_behind
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.names import backups_in
@@ -127,7 +126,7 @@ def archive(
             take_over=take_over,
             environment=secret.variables,
         )
-        health = Health(health_file and file_behind(health_file))
+        health = Health(health_file)
     except OSError as problem:
         usage_error(f"--health-file: {health_file} cannot be written: {problem.strerror}")
     except (ValueError, SnapshotFileError) as problem:
