@@ -34,6 +34,8 @@ async def purge(
     """
     Delete Celery's results before they expire. The URL is that of the result back end.
 
+    For rpc://, give the broker's URL, and the broker's prefix in --global-keyprefix.
+
     A task whose result is deleted looks PENDING. Messages and unfinished chords stay.
 
     The command also works when the store is full.
