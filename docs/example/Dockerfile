@@ -12,6 +12,8 @@ RUN python -m venv --without-pip /opt/shop \
     && pip --python /opt/shop/bin/python install --no-cache-dir --requirement requirements.txt '.[celery,channels,django]'
 
 FROM python:3.14-slim-bookworm
+# Celery takes a user without a named group for root.
+RUN groupadd --gid 10001 shop && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /tmp shop
 COPY --from=build /opt/shop /opt/shop
 WORKDIR /app
 COPY shop shop
