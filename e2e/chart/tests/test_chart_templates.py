@@ -519,6 +519,7 @@ def test_chart_alerts_and_dashboard_are_those_of_the_files():
     dashboard = found["ConfigMap", "kvorum-dashboard"]
     assert dashboard["metadata"]["labels"]["grafana_dashboard"] == "1"
     assert json.loads(dashboard["data"]["kvorum.json"]) == json.loads((CHART / "files" / "dashboard.json").read_text())
+    assert len(json.dumps(dashboard)) < 150_000, "kubectl apply allows 262,144 bytes"
 
 
 def test_image_holds_the_versions_that_were_tested():

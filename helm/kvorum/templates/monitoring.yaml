@@ -123,7 +123,8 @@ metadata:
   {{- include "kvorum.metadata" (list $ (printf "%s-dashboard" (include "kvorum.fullname" $)) (dict .label .labelValue) .annotations .namespace) | nindent 2 }}
 data:
   # One name for all releases: the dashboard has a menu of clusters.
+  {{- /* Without indentation, because kubectl apply copies the object into an annotation of at most 256 KiB. */}}
   kvorum.json: |
-    {{- $text | nindent 4 }}
+    {{- mustFromJson $text | mustToRawJson | nindent 4 }}
 {{- end }}
 {{- end }}
