@@ -1,5 +1,5 @@
 """
-Writes the table of values in helm/kvorum/README.md from the comments in values.yaml, and added-values.yaml.
+Writes the table of values in helm/kvorum/README.md from the comments in values.yaml, and fallback-values.yaml.
 
 A comment that begins with ``# --`` describes the key below it; keys above it give the path. With ``--check`` nothing is
 written; the exit code says whether a file is out of date.
@@ -16,24 +16,31 @@ import yaml
 
 CHART = Path(__file__).parent / "kvorum"
 BEGIN, END = "<!-- values: begin (make chart-docs) -->\n", "<!-- values: end -->\n"
+FALLBACKS_HEAD = "# Written by make chart-docs from values.yaml, for templates/_defaults.tpl.\n"
 KEY = re.compile(r"^( *)([A-Za-z]+):(?: (.*))?$")
-ADDED = (
-    "access",
-    "backup",
-    "cache",
-    "closed",
-    "console",
-    "jobs",
-    "metrics.prometheusRule.runbookUrl",
-    "networkPolicy.apiTo",
-    "networkPolicy.storeTo",
-    "restore",
-    "reviewTokens",
-    "storage.quotaShare",
-    "tls",
-    "upgrade",
+REMOVED_BY_NULL = (
+    "checkConfig",
+    "image.pullPolicy",
+    "image.repository",  # a published chart has another default, which kvorum.image finds
+    "metrics.dashboard.labelValue",
+    "metrics.podMonitor.interval",
+    "metrics.podMonitor.scrapeTimeout",
+    "metrics.serviceMonitor.interval",
+    "metrics.serviceMonitor.scrapeTimeout",
+    "minReadySeconds",
+    "networkPolicy.apiPorts",
+    "networkPolicy.egress",
+    "podDisruptionBudget.enabled",
+    "podSecurityContext",
+    "replicaCount",
+    "securityContext",
+    "service.type",
+    "storage.enabled",
+    "topologySpreadConstraints",
 )
-"""The values that the first chart did not have. A template can't read values.yaml, so their defaults are copied."""
+"""The templates do without these values. Only a value of the first chart may stand here or in `EMPTIED_BY_NULL`."""
+EMPTIED_BY_NULL = ("networkPolicy.httpFrom", "probes", "resources")
+"""The templates need a list or a map here, which may be empty."""
 
 
 def rows(values: str) -> list[tuple[str, str, str]]:
@@ -77,16 +84,16 @@ def table(values: str) -> str:
     return "\n".join(lines) + "\n"
 
 
-def added(values: str) -> str:
-    """The defaults of the values in `ADDED`, as YAML."""
-    found: dict[str, Any] = {}
-    for path in ADDED:
-        source, target = yaml.safe_load(values), found
-        *parents, key = path.split(".")
-        for parent in parents:
-            source, target = source[parent], target.setdefault(parent, {})
-        target[key] = source[key]
-    return "# Written by make chart-docs from values.yaml, for templates/_defaults.tpl.\n" + yaml.safe_dump(found)
+def fallbacks(defaults: dict[str, Any], above: str = "") -> dict[str, Any]:
+    """What stands in for each missing value. A template can't read values.yaml, so the defaults are copied."""
+    found = {}
+    for key, default in defaults.items():
+        path = above + key
+        if path in EMPTIED_BY_NULL:
+            found[key] = type(default)()
+        elif path not in REMOVED_BY_NULL:
+            found[key] = fallbacks(default, f"{path}.") if isinstance(default, dict) else default
+    return found
 
 
 def main(arguments: list[str]) -> int:
@@ -95,7 +102,7 @@ def main(arguments: list[str]) -> int:
     head, rest = (CHART / "README.md").read_text().split(BEGIN)
     files = {
         CHART / "README.md": head + BEGIN + table(values) + END + rest.split(END)[1],
-        CHART / "added-values.yaml": added(values),
+        CHART / "fallback-values.yaml": FALLBACKS_HEAD + yaml.safe_dump(fallbacks(yaml.safe_load(values))),
     }
     if arguments == ["--check"]:
         return int(any(path.read_text() != text for path, text in files.items()))

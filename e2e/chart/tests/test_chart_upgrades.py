@@ -65,16 +65,16 @@ def test_chart_with_reused_values_renders_as_with_its_own(version, tmp_path):
 
 
 def test_chart_has_a_default_for_every_value_that_was_added(tmp_path):
-    """A value that is neither in the first chart nor in added-values.yaml would be missing under --reuse-values."""
+    """A value that is neither in the first chart nor in fallback-values.yaml is missing under --reuse-values."""
 
     def paths(values: dict, above: str = "") -> set[str]:
         inner = [paths(value, f"{above}{key}.") for key, value in values.items() if isinstance(value, dict)]
         return {above + key for key in values}.union(*inner)
 
-    files = (CHART / "values.yaml", CHART / "added-values.yaml", reusing("0.1.0", tmp_path) / "values.yaml")
+    files = (CHART / "values.yaml", CHART / "fallback-values.yaml", reusing("0.1.0", tmp_path) / "values.yaml")
     today, added, first = (paths(yaml.safe_load(file.read_text())) for file in files)
 
-    assert today - first - added == set(), "add them to ADDED in helm/values_table.py"
+    assert today - first - added == set(), "run make chart-docs"
 
 
 # --- beside a running cluster ----------------------------------------------------------------------------------------

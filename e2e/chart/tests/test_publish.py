@@ -134,6 +134,7 @@ def packaged(tmp_path_factory):
     [
         ("image.tag=dev", "registry.example/owner/kvorum:dev"),
         ("image.repository=mine.example/kvorum", f"mine.example/kvorum:{__version__}"),
+        ("image.repository=null,image.tag=dev", "registry.example/owner/kvorum:dev"),
         ("image.repository=kvorum", f"kvorum:{__version__}"),
         ("image.registry=mirror.example", f"mirror.example/owner/kvorum:{__version__}"),
         ("image.registry=mine.example,image.repository=a/b", f"mine.example/a/b:{__version__}"),

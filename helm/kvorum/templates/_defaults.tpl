@@ -1,18 +1,30 @@
 {{/*
 Completes .Values. Every template includes this first; it prints nothing.
 
-helm upgrade --reuse-values replaces values.yaml by that of the installed chart, so newer values are missing. They come
-from added-values.yaml. Older values are left alone: where one is missing, somebody has set it to null.
+A value is missing if somebody has set it to null. Newer values are also missing under helm upgrade --reuse-values, which
+replaces values.yaml by that of the installed chart. Both come from fallback-values.yaml.
 */}}
 {{- define "kvorum.defaults" -}}
-{{- $added := .Files.Get "added-values.yaml" | fromYaml -}}
+{{- $fallbacks := .Files.Get "fallback-values.yaml" | fromYaml -}}
 {{- /* The values of 0.2.0 and later have reviewTokens, and lack quotaShare only if it was set to null. */ -}}
 {{- if hasKey .Values "reviewTokens" -}}
-{{- $_ := unset $added.storage "quotaShare" -}}
+{{- $_ := unset $fallbacks.storage "quotaShare" -}}
 {{- end -}}
-{{- include "kvorum.fill" (list .Values $added) -}}
+{{- include "kvorum.dropNulls" (omit .Values "global") -}}
+{{- include "kvorum.fill" (list .Values $fallbacks) -}}
 {{- include "kvorum.keepTlsStep" . -}}
 {{- include "kvorum.scaling.plan" . -}}
+{{- end -}}
+
+{{/* Helm drops a null only where values.yaml has the key. Kubernetes would read resources.limits.cpu=null as 0. */}}
+{{- define "kvorum.dropNulls" -}}
+{{- range $key, $value := . -}}
+{{- if kindIs "map" $value -}}
+{{- include "kvorum.dropNulls" $value -}}
+{{- else if kindIs "invalid" $value -}}
+{{- $_ := unset $ $key -}}
+{{- end -}}
+{{- end -}}
 {{- end -}}
 
 {{/*

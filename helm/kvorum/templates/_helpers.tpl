@@ -32,7 +32,7 @@ user's tag, and --reuse-values would carry it into the next release.
 {{- define "kvorum.image" -}}
 {{- $image := .Values.image -}}
 {{- $published := index (.Chart.Annotations | default dict) "kvorum.io/image" | default "" -}}
-{{- $name := $image.repository -}}
+{{- $name := $image.repository | default (regexReplaceAll ":[^:]*@.*" $published "") | default "kvorum" -}}
 {{- if $image.registry -}}
 {{- $path := hasPrefix (printf "%s:" $name) $published | ternary (regexReplaceAll "^[^/]*/" $name "") $name -}}
 {{- $name = printf "%s/%s" $image.registry $path -}}
