@@ -53,6 +53,8 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
     )
     waiting = [({"method": m.name}, m.in_flight) for m in methods]
     yield Metric("kvorum_rpc_in_flight", "gauge", "Calls in progress.", list(waiting))
+    text = "Answers to clients that ask a follower beside the leader. The other metrics of calls leave these out."
+    yield Metric("kvorum_witness_answers_total", "counter", text, [({}, server.edge.witness_method.ok)])
     rejected = dict.fromkeys(_REJECTIONS.values(), 0)
     for method in methods:
         for code, reason in _REJECTIONS.items():

@@ -97,6 +97,7 @@ def open_database(
             consistency=address.consistency,
             max_age_s=address.max_age_s,
             strategy=address.strategy,
+            witnesses=address.witnesses,
             tls=address.tls,
             token=Token(file=address.token_file) if address.token_file else None,
             on_wait=on_wait,

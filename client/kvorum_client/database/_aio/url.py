@@ -25,7 +25,18 @@ FORMS: Final = "kvorum://host1,host2/app, file:./app-data or memory:"
 LEVELS: Final = ("read_index", "leader", "local")
 FILES: Final = ("ca_file", "cert_file", "key_file")
 """Options for encrypted connections."""
-OPTIONS: Final = ("consistency", "max_age", "strategy", "timeout", "exclusive", "own", "token_file", "values", *FILES)
+OPTIONS: Final = (
+    "consistency",
+    "max_age",
+    "strategy",
+    "timeout",
+    "exclusive",
+    "own",
+    "token_file",
+    "values",
+    *FILES,
+    "witnesses",
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +62,8 @@ class Address:
     """Whether other processes are kept out of the directory."""
     own: bool = True
     """Whether this process may be the one that serves the directory to the others."""
+    witnesses: bool = True
+    """Whether a blocking call may ask a follower beside the leader."""
 
 
 class Resolved(str):
@@ -180,6 +193,7 @@ def _common(url: str, scheme: str, options: dict[str, str]) -> Address:
         token_file=absolute(options.get("token_file")),
         exclusive=_switch(url, scheme, "exclusive", options.get("exclusive"), default=False),
         own=_switch(url, scheme, "own", options.get("own"), default=True),
+        witnesses=_is_true(url, "witnesses", options.get("witnesses", "true")),
     )
     if common.exclusive and not common.own:
         msg = f"{url!r}: exclusive=true and own=false exclude each other"
@@ -285,6 +299,10 @@ def _switch(url: str, scheme: str, name: str, text: str | None, *, default: bool
     if scheme in ("kvorum", "kvorums"):
         msg = f"{url!r}: {name} is for file: URLs" + ("; in a cluster, take a lock" if name == "exclusive" else "")
         raise ValueError(msg)
+    return _is_true(url, name, text)
+
+
+def _is_true(url: str, name: str, text: str) -> bool:
     if text.lower() not in ("true", "false", "1", "0"):
         msg = f"{url!r}: {name}={text}; write true or false"
         raise ValueError(msg)

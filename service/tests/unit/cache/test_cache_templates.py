@@ -1,14 +1,18 @@
-"""A blocking get or set of the memory cache goes out as prepared bytes, and falls back to the general call."""
+"""A usual blocking call of the memory cache goes out as prepared bytes, and falls back to the general call."""
 
 from __future__ import annotations
+
+import math
 
 import pytest
 
 import kvorum
 from kvorum.thrift.protocol.replies import cache_values_reply, cache_written_reply
+from kvorum_client._base import times
 from kvorum_client._calls import direct
-from kvorum_client._calls.cache_templates import DEADLINE_MS, Get, Requests, Set
+from kvorum_client._calls.cache_templates import DEADLINE_MS, Change, Get, Requests, Write, Written
 from kvorum_client._calls.calls import Sent
+from kvorum_client._calls.prepared import END
 from kvorum_client._connections import line
 from kvorum_client._connections.wire import Method
 from kvorum_client.backends.cache import Cache
@@ -27,21 +31,21 @@ def encoded(name, **fields):
 def test_prepared_calls_are_those_of_the_idl(max_bytes, max_entries, ttl_ms):
     """With all optional fields, and with none."""
     requests = Requests(b"c", max_bytes, max_entries)
-    numbers = {"max_bytes": max_bytes, "max_entries": max_entries, "ttl_ms": ttl_ms, "epoch": 9, "delta": None}
+    numbers = {"max_bytes": max_bytes, "max_entries": max_entries, "epoch": 9}
 
-    assert Get.head + RAW + requests.get(b"key") == encoded("cacheGet")
-    assert Set.head + RAW + requests.set(b"key", b"v", ttl_ms, 9, (bytes(16), 3)) == encoded(
-        "cacheWrite", type="SET", values=[b"v"], client_id=bytes(16), request_id=3, **numbers
-    )
+    for keys in ([b"key"], [b"a", b"", b"c"]):
+        assert Get.head + RAW + requests.get(keys) + END == encoded("cacheGet", keys=keys)
+    for change in (Change("SET", [b"a", b"b"], [b"v", b""], ttl_ms, 0), Change("INCREMENT", [b"a"], [], ttl_ms, -4)):
+        assert Write.head + RAW + requests.write(change, 9, bytes(16), 3) + END == encoded(
+            "cacheWrite", client_id=bytes(16), request_id=3, **numbers, **change._asdict()
+        )
 
 
 @pytest.mark.parametrize(
     ("template", "reply", "result"),
     [
-        (Get, cache_values_reply(RAW, [b"value"]), (b"value",)),
-        (Get, cache_values_reply(RAW, [b""]), (b"",)),
-        (Get, cache_values_reply(RAW, [None]), (None,)),
-        (Set, cache_written_reply(RAW, 1, 300), (300, 0)),
+        *[(Get, cache_values_reply(RAW, values), values) for values in ([b"value"], [None], [b"a", None, b""])],
+        (Write, cache_written_reply(RAW, 2, 300), Written(2, 300)),
     ],
 )
 def test_only_the_whole_reply_to_this_call_is_taken(template, reply, result):
@@ -56,23 +60,47 @@ def test_only_the_whole_reply_to_this_call_is_taken(template, reply, result):
 def quick(monkeypatch):
     """A cache whose calls take the prepared way, and what each such try has given."""
     monkeypatch.setattr(line, "PATIENCE_S", 30)
+    monkeypatch.setattr(line, "LEND_S", 10_000)
+    monkeypatch.setattr(times, "REFRESH_S", 10_000)
     with kvorum.connect("memory:?timeout=60") as db:
         cache, caller, tries = Cache(db, in_memory=True, max_bytes=2000), db.db.client._caller, []
         try_on_line = caller._try_on_line
-        caller._try_on_line = lambda *arguments: tries.append(try_on_line(*arguments)) or tries[-1]
-        until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [(0, 0)], "prepared calls")
+        caller._try_on_line = lambda *arguments, **more: tries.append(try_on_line(*arguments, **more)) or tries[-1]
+        until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [Written(1)], "prepared calls")
         tries.clear()
         yield cache, tries
 
 
 def test_dropped_value_is_reported_although_its_reply_is_unusual(quick):
-    """The loop reads that reply."""
+    """The general reader takes that reply."""
     cache, tries = quick
     results = []
     until(lambda: results.append(cache.set("k", bytes(3000))) or tries, "a prepared call")
 
-    assert ([*map(type, tries)], {*results}, cache.stats().dropped) == ([Sent], {False}, len(results))
+    assert ([each.dropped for each in tries], {*results}, cache.stats().dropped) == ([[0]], {False}, len(results))
     assert cache.get("k") is None
+
+
+def test_each_usual_call_is_one_prepared_request(quick):
+    """The frameworks make these calls."""
+    cache, tries = quick
+    entries, a, b, n = cache._entries, ("a",), ("b",), ("n",)
+    results = [
+        entries.set_many({a: b"x", b: b""}, math.inf),
+        entries.get_many([a, n, b]),
+        entries.add(a, b"y", math.inf),
+        entries.touch(a, math.inf),
+        entries.increment(n, 2),
+        entries.increment(n, 2, math.inf),
+        entries.increment(n, -5),
+        entries.remove_many([a, b, ("missing",)]),
+        entries.add(a, b"y", math.inf),
+    ]
+
+    assert results == [set(), [b"x", None, b""], False, True, None, 2, -3, 2, True]
+    assert len(tries) == len(results)
+    assert not any(each is None or isinstance(each, Sent) for each in tries)
+    assert [entries.increment(("k",), 1), cache.get("k")] == [1, 1]  # the leader cannot add to a pickle
 
 
 def test_late_reply_costs_one_repeated_read_and_no_connection(quick, monkeypatch):
@@ -85,5 +113,5 @@ def test_late_reply_costs_one_repeated_read_and_no_connection(quick, monkeypatch
     until(lambda: cache.get("k") == 0 and tries, "a late reply")
 
     assert [cache.set("k", 2), cache.get("k")] == [True, 2]
-    assert tries == [()]
+    assert tries == [None]
     assert not any(each.retired for each in connections)

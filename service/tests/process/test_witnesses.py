@@ -1,0 +1,83 @@
+"""A blocking caller asks the leader and a follower at once, on real nodes that freeze."""
+
+import pytest
+
+import kvorum
+from kvorum_client._base import times
+from kvorum_client._calls import witnesses
+from kvorum_client._connections import line
+from kvorum_client.backends.cache import Cache
+from tests.support.waiting import until
+
+ROUNDS = "kvorum_raft_read_index_duration_seconds_count"
+ANSWERS = "kvorum_witness_answers_total"
+
+
+def total(cluster, metric):
+    return sum(node.metrics().get(metric, 0) for node in cluster.nodes)
+
+
+def until_witnessed(cluster, call):
+    """Repeat a call until a witness answers and the leader makes no round."""
+
+    def is_witnessed():
+        for _ in range(witnesses.ROUNDS_BEFORE_DIAL):
+            call()
+        rounds, answers = total(cluster, ROUNDS), total(cluster, ANSWERS)
+        call()
+        return total(cluster, ROUNDS) == rounds and total(cluster, ANSWERS) > answers
+
+    until(is_witnessed, "a call without the leader's round")
+
+
+@pytest.fixture
+def patient(monkeypatch):
+    """A busy machine must not look like a late node."""
+    monkeypatch.setattr(times, "WITNESS_S", 0.3)
+    monkeypatch.setattr(line, "PATIENCE_S", 0.3)
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("size", [3, 5])
+def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(make_cluster, size):
+    """One address is enough. The option keeps a program at that address."""
+    cluster = make_cluster(size)
+    cluster.start()
+    leader = cluster.leader()
+    followers = [node for node in cluster.nodes if node is not leader]
+    url = f"kvorum://{followers[0].endpoint}"
+    with kvorum.connect(f"{url}?witnesses=false") as db:
+        db.set("k", 1)
+        assert {db.get("k") for _ in range(3 * witnesses.ROUNDS_BEFORE_DIAL)} == {1}
+        assert total(cluster, ANSWERS) == 0
+
+    with kvorum.connect(f"{url}?timeout=3") as db:
+        cache = Cache(db, in_memory=True)
+        reads = [lambda: db.get_many(["k", "l"]), lambda: list(db.items()), lambda: db.get("k")]
+        for call in (lambda: cache.set("k", 1), lambda: cache.delete("k"), *reads):
+            until_witnessed(cluster, call)
+        for node in followers:
+            node.pause()
+        with pytest.raises(kvorum.UnavailableError):
+            db.get("k")
+        for node in followers:
+            node.resume()
+
+
+@pytest.mark.usefixtures("patient")
+@pytest.mark.extended
+def test_no_read_is_old_while_each_node_freezes_in_turn(make_cluster):
+    """Afterwards the reader has a witness again."""
+    cluster = make_cluster(3)
+    cluster.start()
+    cluster.leader()
+    with kvorum.connect(cluster.url) as reader, kvorum.connect(cluster.url) as writer:
+        for number, node in enumerate(2 * cluster.nodes):
+            until_witnessed(cluster, lambda: reader.get("k"))
+            node.pause()
+            writer.set("k", number)
+            if number < len(cluster.nodes):
+                assert reader.get("k") == number
+            node.resume()
+            assert reader.get("k") == number
