@@ -101,6 +101,8 @@ class NodeStatus(_Marked):
     """What makes the node slower than its peers: ``disk``, ``full``, ``store``, ``cpu`` or ``network``."""
     aside: bool = False
     """Whether the node has stepped aside: it is sick, and leaves its work to a healthy majority."""
+    store_full: str | None = None
+    """The limit that the node's store has reached: ``quota`` or ``disk``. None from releases before 0.9.0."""
 
 
 def node_status(endpoint: str, reply: Any) -> NodeStatus:
@@ -122,6 +124,7 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
         cluster_version=reply.cluster_version or 0,
         sickness=reply.sickness,
         aside=bool(reply.aside),
+        store_full=reply.store_full,
     )
     object.__setattr__(status, "_witness_mark", reply.witness_mark)
     return status

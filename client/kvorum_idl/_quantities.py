@@ -7,7 +7,9 @@ from fractions import Fraction
 from typing import Final
 
 _SIZE: Final = re.compile(
-    r"(?P<count>\d{1,20}(?:_\d{3}){0,6}(?:\.\d{1,20})?(?:e\+?\d\d?)?) ?(?:(?P<prefix>[kmgtp])(?P<binary>i)?)?b?", re.ASCII
+    r"(?P<count>\d{1,20}(?:_\d{3}){0,6}(?:\.\d{1,20})?(?:e\+?\d\d?)?)"
+    r" ?(?:(?P<prefix>[kmgtp])(?P<binary>i)?)?b?",
+    re.ASCII,
 )
 _POWERS: Final = {None: 0, "k": 1, "m": 2, "g": 3, "t": 4, "p": 5}
 

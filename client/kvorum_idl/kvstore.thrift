@@ -736,11 +736,15 @@ struct GetNodeInfoResponse {
   20: optional string error_code,
 }
 
-/** With `backs_off`, the writes of this connection are refused early when the cluster is overloaded. */
+/**
+ * With `backs_off`, the writes of this connection are refused early when the cluster is overloaded.
+ * With `hears_refusal` in a connection's first call, a node at its limit of connections answers with `turned_away`.
+ */
 struct GetStatusRequest {
   1: optional string auth_token,
   43: optional bool with_overview,
   49: optional bool backs_off,
+  60: optional bool hears_refusal,
 }
 
 /**
@@ -772,6 +776,8 @@ struct GetStatusResponse {
   48: optional bool shares_watches,
   55: optional string history,
   57: optional string witness_mark,
+  61: optional bool turned_away,
+  62: optional string store_full,
 }
 
 /**

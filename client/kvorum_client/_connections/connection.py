@@ -70,6 +70,10 @@ class ConnectionLostError(KvorumError):
     outcome_known = False
 
 
+class TurnedAwayError(ConnectionError):
+    """The node is at its limit of connections. Callers see it as the cause of an `UnavailableError`."""
+
+
 @dataclass(slots=True)
 class _Call:
     method: Method
@@ -94,6 +98,8 @@ class Connection(asyncio.Protocol):
     """Whether that node answers watches out of order."""
     dropped = False
     """Whether the other side has ended it while it was in use."""
+    turned_away = ""
+    """The node's words, if it has no room for this connection. It has then done none of the calls."""
     logins = 0
     """How often a token was shown."""
     was_known = False
@@ -166,7 +172,14 @@ class Connection(asyncio.Protocol):
 
     def greet(self) -> asyncio.Future[Any]:
         """Ask for the node's status, without showing the token: it may be anybody."""
-        return self._call_own(_STATUS, {"backs_off": True})
+        greeting = self._call_own(_STATUS, {"backs_off": True, "hears_refusal": True})
+        greeting.add_done_callback(self._end_if_turned_away)
+        return greeting
+
+    def _end_if_turned_away(self, greeting: asyncio.Future[Any]) -> None:
+        if not greeting.cancelled() and greeting.exception() is None and greeting.result().turned_away:
+            self.turned_away = greeting.result().error
+            self.abort()
 
     def _call_own(self, method: Method, fields: dict[str, object]) -> asyncio.Future[Any]:
         assert self._transport is not None
@@ -461,7 +474,7 @@ class Connection(asyncio.Protocol):
         self.in_flight = 0
         self.is_silent = False
         self._wake_at(math.inf)
-        if self.paused and calls and not calls[-1].reply.done():
+        if self.paused and calls and not self.turned_away and not calls[-1].reply.done():
             # The end of the latest request was still waiting here, and a node does nothing with a part of one.
             text = (
                 f"the connection to {self._endpoint} was lost while it took {calls[-1].method.name}. If that happens "
@@ -470,9 +483,16 @@ class Connection(asyncio.Protocol):
             calls[-1].reply.set_exception(UnavailableError(text, endpoint=self._endpoint))
         for call in calls:
             if not call.reply.done():
-                text = f"the connection to {self._endpoint} was lost during {call.method.name}: {exc or 'closed'}"
-                call.reply.set_exception(self.failure or ConnectionLostError(text, endpoint=self._endpoint))
+                call.reply.set_exception(self.failure or self._loss_of(call, exc))
         self._on_lost(self)
+
+    def _loss_of(self, call: _Call, cause: Exception | None) -> KvorumError:
+        if self.turned_away:
+            error = UnavailableError(f"cannot connect to {self._endpoint}: {self.turned_away}", endpoint=self._endpoint)
+            error.__cause__ = TurnedAwayError(self.turned_away)
+            return error
+        text = f"the connection to {self._endpoint} was lost during {call.method.name}: {cause or 'closed'}"
+        return ConnectionLostError(text, endpoint=self._endpoint)
 
 
 def look_at(reply: asyncio.Future[Any]) -> None:

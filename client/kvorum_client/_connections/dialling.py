@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 from kvorum_client._base.beside_gevent import is_patched
 from kvorum_client._base.lookup import in_own_thread
 from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S
+from kvorum_client._connections.connection import TurnedAwayError
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, UnavailableError
 from kvorum_client.results import node_status
 
@@ -256,10 +257,14 @@ class Dialler:
             self._address.failed(asyncio.get_running_loop().time())
             self._monitor.on_failure()
             raise connection.failure
+        if connection.turned_away:
+            raise TurnedAwayError(connection.turned_away)
         if connection.retired:
             if connection.failure is None and connection.refusal and (why := connection.refusal(connection.lost_by)):
                 raise _RefusedError(why)
-            raise ConnectionResetError(str(connection.failure or "it hung up at once"))
+            raise ConnectionResetError(
+                str(connection.failure or "it hung up at once; it may have too many connections")
+            )
 
     def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:
         """Take in the answer to a greeting; gives why the connection must not be used, if so."""

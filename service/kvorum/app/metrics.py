@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 from kvorum.observe.metrics import Metric, counter, gauge, histogram
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
     from pathlib import Path
 
     from kvorum.app.quota import StoreQuota
@@ -54,7 +54,11 @@ def log_metrics(log: SegmentedLog) -> Iterable[Metric]:
 
 
 def store_metrics(
-    engine: StorageEngine, executor: KvStoreExecutor, quota: StoreQuota, upkeep: Upkeep
+    engine: StorageEngine,
+    executor: KvStoreExecutor,
+    quota: StoreQuota,
+    upkeep: Upkeep,
+    limits_used: Mapping[str, float],
 ) -> Iterable[Metric]:
     """The store: RocksDB, and what the state machine keeps in it."""
     figures = engine.statistics()
@@ -86,11 +90,11 @@ def store_metrics(
         "kvorum_limit_used_ratio",
         "gauge",
         (
-            "Used part of a limit that all clients of the cluster share, from 0 to 1. `limit` is `leases` "
+            "Used part of a limit that clients share, from 0 to 1. `limit` is `connections` (of this node), `leases` "
             "(200,000), `families` (100,000) or `clears` (in five minutes, 1,000 deletions of ranges with "
             "more than 1,000 keys)."
         ),
-        [({"limit": name}, share) for name, share in executor.limits_used().items()],
+        [({"limit": name}, share) for name, share in limits_used.items()],
     )
     yield gauge("kvorum_sessions", "Clients whose latest writes are remembered.", state.sessions)
     yield counter(

@@ -169,6 +169,7 @@ class Node:
         self.consensus.cutter.archived_index = self._backups.archived_index
         self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes, self.cache.leader.caches)
         self.server.edge.overview = self._overview.text
+        self.server.edge.store_full = self._volume.full_by
         self._warning = ALGORITHMS[settings.consensus.algorithm].warning
         self.started = False
         """Whether the ports are open. The log may still be replayed: readiness tells."""
@@ -469,7 +470,9 @@ class Node:
                 lambda: consensus_metrics(self.consensus),
                 self.cluster.metrics,
                 lambda: log_metrics(self.log),
-                lambda: store_metrics(self.engine, self.executor, self.quota, self.consensus.upkeep),
+                lambda: store_metrics(
+                    self.engine, self.executor, self.quota, self.consensus.upkeep, self._limits_used()
+                ),
                 lambda: reserve_metrics(self.consensus.proposals.reserve),
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
                 lambda: cache_metrics(self.cache.leader.caches, named=self._metrics_show_names()),
@@ -482,6 +485,10 @@ class Node:
                 lambda: self.scaler.metrics() if self.scaler is not None else (),
             ]
         )
+
+    def _limits_used(self) -> dict[str, float]:
+        connections = self.server.connection_count / self.server.settings.connections_max
+        return {**self.executor.limits_used(), "connections": connections}
 
     def _metrics_show_names(self) -> bool:
         """`/metrics` needs no token, and the name of a cache counts as a key."""
@@ -522,6 +529,11 @@ class Node:
                 }
                 for member in report.members
             ],
+            "connections": {
+                "open": self.server.connection_count,
+                "limit": self.server.settings.connections_max,
+                "set_by": self.server.settings.connections_set_by,
+            },
             "checks": dict(self.consensus.status.readiness()),
             "stopping": self.consensus.standing.stops_soon,
             **self._backups.status(),
@@ -651,7 +663,8 @@ def _thrift_settings(
 ) -> ThriftSettings:
     limits = settings.limits
     connections_max = clients_max(limits.max_connections, descriptors)
-    if connections_max < limits.max_connections:
+    lacks_files = connections_max < limits.max_connections
+    if lacks_files:
         logger.warning(
             "fewer clients than configured can connect: raise the limit on open files (ulimit -n)",
             connections=connections_max,
@@ -671,6 +684,7 @@ def _thrift_settings(
         message_bytes_max=limits.max_message_bytes,
         response_bytes_max=limits.max_response_bytes,
         connections_max=connections_max,
+        connections_set_by="ulimit -n" if lacks_files else "[limits] max_connections",
         faults_enabled=settings.faults.enabled,
         tls_required=settings.tls.required,
     )

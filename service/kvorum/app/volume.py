@@ -54,10 +54,16 @@ class VolumeWatch:
         if quota.on:
             room_bytes = min(room_bytes, self._look_at_quota())
         consensus.upkeep.room_bytes = consensus.cutter.room_bytes = room_bytes
-        consensus.upkeep.urgent = is_full = quota.exceeded or consensus.proposals.room_bytes <= 0
+        consensus.upkeep.urgent = is_full = self.full_by() is not None
         self._look_at_reserve(is_in_use=is_full and has_replayed and consensus.standing.is_leader)
         if headroom.is_used_up:
             consensus.shorten_log()
+
+    def full_by(self) -> str | None:
+        """The limit for which ordinary writes are refused: ``quota``, ``disk`` or None."""
+        if self._quota.exceeded:
+            return "quota"
+        return "disk" if self._consensus.proposals.room_bytes <= 0 else None
 
     def _log_bytes(self) -> int:
         return int(self._log.statistics()["size_bytes"])
@@ -96,7 +102,8 @@ class VolumeWatch:
         self._consensus.proposals.over_quota = exceeded
         if exceeded and not before:
             self._logger.warning(
-                "the store has reached its quota: only deletes are taken", limit_bytes=quota.limit_bytes
+                "the store has reached its quota: only deletes, leases, locks, sessions and workers can write",
+                limit_bytes=quota.limit_bytes,
             )
         elif before and not exceeded:
             self._logger.info("the store is below its quota again: all writes are taken")

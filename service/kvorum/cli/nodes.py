@@ -10,6 +10,7 @@ from kvorum.cli.output import read_endpoints, usage_error
 from kvorum.cli.target import Target
 from kvorum.config.compat import like_first_release
 from kvorum_client import CertificateRefusedError, KvorumClient, NodeStatus, PermissionDeniedError, Tls, split_endpoint
+from kvorum_client._connections.connection import TurnedAwayError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -32,6 +33,16 @@ class Node:
     """Possible HTTP endpoints. If a name stands for several nodes, another one may answer there."""
     answer: NodeStatus | KvorumError
     tls: Tls | None = None
+
+    @property
+    def is_crowded(self) -> bool:
+        """Whether the node has said that it is at its limit of connections."""
+        return not isinstance(self.answer, NodeStatus) and isinstance(self.answer.__cause__, TurnedAwayError)
+
+    @property
+    def refuses(self) -> bool:
+        """Whether the node is there, and does not serve this client."""
+        return isinstance(self.answer, REFUSALS) or self.is_crowded
 
     @property
     def cluster_id(self) -> str | None:
@@ -102,7 +113,7 @@ def newest_view(answers: Iterable[NodeStatus | KvorumError]) -> NodeStatus | Non
 def without_leader(nodes: Sequence[Node]) -> str:
     """The message if none of these nodes knows a leader."""
     for node in nodes:
-        if isinstance(node.answer, REFUSALS):
+        if node.refuses:
             return f"the leader is not known, because {node.endpoint} refuses to answer: {node.answer}"
     answered = [isinstance(node.answer, NodeStatus) for node in nodes]
     return f"no leader: {sum(answered)} of {len(answered)} nodes {'answers' if sum(answered) == 1 else 'answer'}"

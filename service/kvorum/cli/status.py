@@ -6,10 +6,11 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cli._status_limits import limit_lines
 from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
 from kvorum.cli.members import SILENT_S
-from kvorum.cli.nodes import REFUSALS, Asked, newest_view, without_leader
+from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import console, print_json, show_behind
 from kvorum.cli.status_pages import (
     access,
@@ -49,6 +50,7 @@ _FROM_PAGES: Final = (
     "cluster_id",
     "cluster_version",
     "cluster_version_held_back_by",
+    "connections",
     "engine",
     "last_backup",
     "membership",
@@ -128,6 +130,8 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     for line in () if like_first_release() else facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
+    for line in limit_lines(nodes, leader, pages):
+        console().print(line, style="yellow", markup=False, soft_wrap=True)
     for line in (*_sick_lines(nodes), *_stopping_lines(pages)):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     if problem is not None:
@@ -209,7 +213,7 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
             table.add_row(node.endpoint, number, "in contact", *[""] * 7)
             continue
         if not isinstance(answer, NodeStatus):
-            state = "refuses" if isinstance(answer, REFUSALS) else "unreachable"
+            state = "refuses" if node.refuses else "unreachable"
             table.add_row(node.endpoint, number, f"[red]{state}[/red]", *[""] * 7)
             problems.append(f"{node.endpoint}: {answer}")
             continue
@@ -234,7 +238,7 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
     if beyond:
         problems.append("in contact: the node that answers hears them; their own addresses do not work from here")
     for problem in problems:
-        terminal.print(problem, markup=False)
+        terminal.print(problem, markup=False, soft_wrap=True)
 
 
 def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
@@ -243,7 +247,7 @@ def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
     if view is None or view.leader_id is None:
         return set()
     own = {member.kv_endpoint for member in view.members}
-    failed = {node.endpoint for node in nodes if not isinstance(node.answer, (NodeStatus, *REFUSALS))}
+    failed = {node.endpoint for node in nodes if not (isinstance(node.answer, NodeStatus) or node.refuses)}
     if any(node.endpoint in own - failed for node in nodes):
         return set()
     heard = (

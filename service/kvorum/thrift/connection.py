@@ -262,7 +262,7 @@ class Connection(asyncio.Protocol):
         self.refresh_rights()
         if not self._host.opened(self):
             self._draining = self.marked = True
-            self._transport.abort()
+            self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - a reset is a way to leave
         """Forget everything that was not begun; what was proposed is decided without us."""

@@ -11,6 +11,7 @@ import errno
 import math
 import random
 import socket
+from collections import Counter
 from typing import TYPE_CHECKING, Final
 
 import structlog
@@ -19,6 +20,7 @@ from kvorum.config.listening import is_loopback, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
+from kvorum.thrift._overflow import Overflow
 from kvorum.thrift.adapter.aside import Aside
 from kvorum.thrift.adapter.edge import Edge
 from kvorum.thrift.budget import LOG_INTERVAL_S
@@ -54,6 +56,9 @@ _EXPOSED: Final = (
 
 SEARCH_S: Final = 0.1
 """How soon a full table is searched again for an address for which there was no room; that takes a millisecond."""
+
+ADDRESSES_LOGGED: Final = 3
+"""Of a full table, those with the most connections."""
 
 TLS_STRANGERS_MAX: Final = 1024
 """TLS connections without any rights; each can keep 150 KiB of buffers. With more, the oldest one is closed."""
@@ -121,6 +126,7 @@ class ThriftServer:
             logger=self._log,
         )
         self.routes, self.plain_routes = routes_of(self.edge, settings)
+        self._overflow = Overflow(settings, self.routes, clock)
         self._on_defect = on_defect
         self._listeners: list[asyncio.Server] = []
         self._sockets: list[socket.socket] = []
@@ -132,7 +138,7 @@ class ThriftServer:
         self._empty = asyncio.Event()
         self._empty.set()
         self._stopping = False
-        self._malformed_logged = self._defect_logged = -LOG_INTERVAL_S
+        self._malformed_logged = self._defect_logged = self._full_logged = -LOG_INTERVAL_S
         self._malformed_unlogged = 0
         self.malformed_counts = dict.fromkeys(MALFORMED_REASONS, 0)
         self.connections_refused = self.connections_displaced = 0
@@ -199,6 +205,7 @@ class ThriftServer:
         self._listeners.clear()
         if self.tls is not None:
             self.tls.stop()
+        self._overflow.stop()
         self.edge.watchers.stop()
         for connection in list(self._connections):
             connection.drain()
@@ -213,6 +220,7 @@ class ThriftServer:
     def abort(self) -> None:
         """Close all connections without answering, and take no new ones."""
         self._stopping = True
+        self._overflow.stop()
         for connection in list(self._connections):
             connection.abort()
 
@@ -230,14 +238,39 @@ class ThriftServer:
         """Take a connection into the table; the longest idle one of the greediest address may have to leave."""
         if self._stopping:
             return False
-        if len(self._connections) >= self.settings.connections_max and not self._make_room(connection.address):
-            self.connections_refused += 1
+        if not self._admits(connection.address):
+            self._turn_away(connection)
             return False
         self._connections[connection] = None
         self._empty.clear()
         if connection.secured is not None and connection.is_stranger:
             self._note_stranger(connection)
         return True
+
+    def _admits(self, address: str) -> bool:
+        """Whether the table has or gets room for a connection. A full table is logged now and then."""
+        if len(self._connections) < self.settings.connections_max:
+            return True
+        has_room = self._make_room(address)
+        self.connections_refused += not has_room
+        now = self.edge.clock()
+        if now - self._full_logged >= LOG_INTERVAL_S:
+            self._full_logged = now
+            self._log.warning(
+                "the limit of connections is reached: new ones are refused, or replace others",
+                limit=self.settings.connections_max,
+                set_by=self.settings.connections_set_by,
+                most_from=dict(Counter(each.address for each in self._connections).most_common(ADDRESSES_LOGGED)),
+                refused_total=self.connections_refused,
+                displaced_total=self.connections_displaced,
+            )
+        return has_room
+
+    def _turn_away(self, connection: Connection) -> None:
+        if (transport := connection.give_up()) is not None:
+            refused = self._overflow.protocol(self.tls)
+            transport.set_protocol(refused)
+            refused.connection_made(transport)
 
     def _note_stranger(self, connection: Connection) -> None:
         strangers = self._came_as_strangers
@@ -303,9 +336,11 @@ class ThriftServer:
         return True
 
     def _secured(self, transport: asyncio.Transport, secured: Secured) -> None:
-        """A handshake is complete."""
+        """A handshake is complete. The table may have filled up meanwhile."""
         assert self.tls is not None
-        self.tls.adopt(transport, secured, Connection(self, secured))
+        peer = transport.get_extra_info("peername")
+        has_room = self._admits(str(peer[0]) if peer else "")
+        self.tls.adopt(transport, secured, Connection(self, secured) if has_room else self._overflow.protocol())
 
     def malformed(self, connection: Connection, reason: str) -> None:
         """Count bytes that are no message, and log one line now and then."""

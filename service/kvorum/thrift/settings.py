@@ -25,6 +25,8 @@ class ThriftSettings:
     message_bytes_max: int = limits.MESSAGE_BYTES_MAX
     response_bytes_max: int = limits.RESPONSE_BYTES_MAX
     connections_max: int = limits.CONNECTIONS_MAX
+    connections_set_by: str = "[limits] max_connections"
+    """What an operator must raise to allow more connections."""
     connection_idle_s: float = 600.0
     """Idle time after which a connection may be closed in favour of a new one, only when the table is full."""
     faults_enabled: bool = False

@@ -7,7 +7,9 @@ import contextlib
 import socket
 from typing import TYPE_CHECKING
 
+from kvorum_client import KvorumClient, Tls, UnavailableError
 from tests.support import harness
+from tests.support.certificates import Authority
 from tests.support.wire import set_key
 
 if TYPE_CHECKING:
@@ -17,6 +19,13 @@ if TYPE_CHECKING:
 
 LIMITED = ["sh", "-c", 'ulimit -n 512 && exec "$@"', "sh", *harness.KVORUM]
 SMALL_FILES = "[wal]\nsegment_bytes = 1048576\n"
+
+
+async def refusal_of(node, tls=None) -> str:
+    async with KvorumClient([node.endpoint], tls=tls) as client:
+        (answer,) = (await client.status_all()).values()
+    assert type(answer) is UnavailableError
+    return str(answer)
 
 
 async def test_node_writes_new_files_while_connections_use_up_their_share(
@@ -34,6 +43,30 @@ async def test_node_writes_new_files_while_connections_use_up_their_share(
             for number in range(40):
                 assert (await client.call(set_key(b"%d" % number, bytes(100_000)))).ok
             status, _ = await asyncio.to_thread(node.http, "/readyz")
+            assert "limit of 256 connections; close some, or raise its ulimit -n" in await refusal_of(node)
 
     assert status == 200
     assert node.running
+
+
+async def test_node_names_the_limits_that_it_has_reached(make_cluster, tmp_path) -> None:
+    """First the store is full, and then the table of connections."""
+    authority = Authority(tmp_path / "tls")
+    limits = "[limits]\nmax_connections = 8\n[quota]\nsoft_limit_bytes = 1\n"
+    cluster = make_cluster(nodes=1, settings=limits + authority.settings("localhost", "127.0.0.1"))
+    node = cluster.nodes[0]
+    node.start()
+    await harness.says(node, "reached its quota")
+    await cluster.leader()
+    status = await asyncio.to_thread(harness.kvorum, "status", "-e", node.endpoint)
+    assert (status.returncode, "the store is full (quota)" in status.stdout) == (0, True)
+
+    async with contextlib.AsyncExitStack() as stack:
+        for _ in range(8):
+            client = await stack.enter_async_context(await node.connect())
+            assert not (await client.call(set_key(b"key", b"value"))).ok
+        status = await asyncio.to_thread(harness.kvorum, "status", "-e", node.endpoint)
+        for said in (await refusal_of(node), await refusal_of(node, Tls(str(authority.file))), status.stdout):
+            assert "limit of 8 connections; close some, or raise its [limits] max_connections" in said
+        assert "unreachable" not in status.stdout
+        assert 'kvorum_limit_used_ratio{limit="connections"} 1' in str(await asyncio.to_thread(node.http, "/metrics"))

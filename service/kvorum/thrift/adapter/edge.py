@@ -92,6 +92,8 @@ class Edge:
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[Rights | None], str] | None = None
         """What getStatus adds for a console, given the client's rights."""
+        self.store_full: Callable[[], str | None] = lambda: None
+        """What getStatus says of a full store: ``quota`` or ``disk``."""
         self.aside: Aside | None = None
         """There while this node has stepped aside."""
         self.contenders = Contenders()

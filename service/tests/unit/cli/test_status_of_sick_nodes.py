@@ -95,3 +95,14 @@ def test_every_sickness_has_words_and_an_unknown_one_is_named():
 
     assert later == ["memory"]
     assert "(memory)" in describe_sickness("it", "memory", aside=False)
+
+
+def test_limits_are_named_before_and_when_they_are_reached(run):
+    """A follower's full store refuses nothing while the leader's has room."""
+    full = replace(answer(1), store_full="disk")
+    pages = {"kv-0:9090": {"connections": {"open": 90, "limit": 100, "set_by": "ulimit -n"}}}
+    text = run({"kv-0": answer(0, "leader"), "kv-1": full}, pages=pages)[1]
+
+    assert "kv-0:9090 uses 90 of its limit of 100 connections (ulimit -n)" in text
+    assert "store is full" not in text
+    assert "the store is full (disk)" in run({"localhost": full})[1]

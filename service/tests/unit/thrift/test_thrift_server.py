@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import pytest
 import structlog
 import uvloop
+from structlog.testing import CapturingLogger
 from thriftpy2.protocol import TCyBinaryProtocolFactory
 from thriftpy2.rpc import make_client
 from thriftpy2.thrift import TApplicationException
@@ -303,6 +304,7 @@ def test_server_full_table_makes_room_only_for_long_idle_ones(running, wire) -> 
     with node.connect() as first, node.connect() as second:
         until(lambda: node.server.connection_count == 2)
         with node.connect() as third, contextlib.suppress(ConnectionResetError):
+            third.sendall(wire.message("getStatus", backs_off=True))  # as clients before 0.9.0 do
             assert b"" == third.recv(1)
         assert 1 == node.server.connections_refused
         node.edge.now += 700
@@ -317,6 +319,22 @@ def test_server_full_table_makes_room_only_for_long_idle_ones(running, wire) -> 
             receive(second, wire, 1)
 
     assert (1, 1) == (node.server.connections_displaced, node.server.connections_refused)
+
+
+def test_server_full_table_says_why_and_does_no_call(running, wire) -> None:
+    """A write behind the question is dropped. Many refusals make one line of the log."""
+    node = running(connections_max=1)
+    node.server.edge.clock = lambda: node.edge.now
+    node.server._log = log = CapturingLogger()
+    with node.connect():
+        for _ in range(10):
+            with node.connect() as line:
+                question = wire.message("getStatus", hears_refusal=True)
+                line.sendall(question + wire.message("setKey", 2, key=b"k", value=b"v"))
+                assert b"its limit of 1 connections" in line.recv(1000)
+
+    assert not node.edge.routing.writes
+    assert [call.kwargs["most_from"] for call in log.calls] == [{"127.0.0.1": 1}]
 
 
 def test_server_address_with_most_connections_keeps_nobody_out(running, wire) -> None:
