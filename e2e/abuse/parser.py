@@ -197,7 +197,7 @@ class Node:
         """Tell it of the next write."""
         self._followers.append(pending)
 
-    def read(self, _level: str, _pending: Any, _received: float, _deadline: float) -> bool:
+    def read(self, _level: str, _pending: Any, _received: float, _deadline: float, _marks: bytes = b"") -> bool:
         """Read now."""
         return True
 

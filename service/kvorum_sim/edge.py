@@ -206,8 +206,8 @@ class _WatchedRouting:
             earlier.append(attempt)
         self._routing.write(body, pending, received, deadline)
 
-    def read(self, level: str, pending: PendingRead, received: float, deadline: float) -> bool:
-        return self._routing.read(level, pending, received, deadline)
+    def read(self, level: str, pending: PendingRead, received: float, deadline: float, marks: bytes = b"") -> bool:
+        return self._routing.read(level, pending, received, deadline, marks)
 
     def read_at(self, version: Index, pending: PendingRead, received: float, deadline: float) -> bool:
         return self._routing.read_at(version, pending, received, deadline)

@@ -116,9 +116,7 @@ class KvorumClient(Reads, Inquiries):
         observer: Observer | None = None,
         witnesses: bool = True,
     ) -> None:
-        if isinstance(endpoints, str) or not endpoints:
-            text = "endpoints must be a list of host:port with at least one entry"
-            raise ValueError(text)
+        _check_endpoints(endpoints)
         if consistency is not None and max_age_s is not None:
             text = "consistency and max_age_s exclude each other"
             raise ValueError(text)
@@ -511,6 +509,12 @@ class KvorumClient(Reads, Inquiries):
         return Attempts(
             self._caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
         )
+
+
+def _check_endpoints(endpoints: Sequence[str]) -> None:
+    if isinstance(endpoints, str) or not endpoints:
+        text = "endpoints must be a list of host:port with at least one entry"
+        raise ValueError(text)
 
 
 def _strategy(name: str) -> Strategy:

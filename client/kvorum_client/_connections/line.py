@@ -109,12 +109,15 @@ class Line:
                     self.received = bytearray()
                 self.received += data
                 if end := self._scanner.find_end(self.received, 0):
-                    return method.decode(bytes(self.received), sequence) if end == len(self.received) else None
+                    return self._only_reply(method, sequence, end)
                 left_s = until - monotonic()
         except (OSError, KvorumError, UnicodeError) as problem:
             pass_on(problem)
             self._broken |= not isinstance(problem, BlockingIOError | KvorumError | UnicodeError)
         return None
+
+    def _only_reply(self, method: ReplyReader, sequence: int, end: int) -> Any:
+        return method.decode(bytes(self.received), sequence) if end == len(self.received) else None
 
     def receive(self, patience_s: float) -> bytes:
         """What comes first after a `send`. A short reply comes whole."""

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, TypeAlias
 
 if TYPE_CHECKING:
     from kvorum_client._core.topology import Topology
     from kvorum_client.results import NodeStatus
+
+_Addresses: TypeAlias = dict[int | None, str]
+"""By node id."""
 
 
 class Choice(NamedTuple):
@@ -20,19 +23,24 @@ class Choice(NamedTuple):
 def choose(topology: Topology, now: float) -> Choice:
     """Take as few followers as a quorum needs, and dial only those that are lacking."""
     fit = {endpoint: status for endpoint, status in topology.fit(now).items() if _mark(status)}
-    if topology.target is None or (target := fit.get(topology.target)) is None:
+    target = fit.get(topology.target or "")
+    if target is None:
         return Choice({}, [])
-    voters = {member.node_id: member.kv_endpoint for member in target.members if member.voter}
-    needed = len(voters) // 2
-    followers = {node_id: own for node_id, own in voters.items() if node_id != target.leader_id}
-    ways = _ways(topology, fit, followers)
+    followers = _voters(target)
+    needed = len(followers) // 2
+    leader = followers.pop(target.leader_id, None)
+    if leader is None or not needed:
+        return Choice({}, [])
     if target.role != "leader":
-        wanted = [own for node_id, own in voters.items() if node_id == target.leader_id]
-    elif len(ways) >= needed:
-        return Choice({endpoint: _mark(fit[endpoint]) for endpoint in [*ways.values()][:needed]}, [])
-    else:
-        wanted = _next_to_dial(topology, followers, ways)
-    return Choice({}, wanted if needed and _may_dial(topology, now) else [])
+        return _dialling(topology, [leader], now)
+    ways = _ways(topology, fit, followers)
+    if len(ways) < needed:
+        return _dialling(topology, _next_follower(topology, followers, ways), now)
+    return Choice({endpoint: _mark(fit[endpoint]) for endpoint in [*ways.values()][:needed]}, [])
+
+
+def _voters(status: NodeStatus) -> _Addresses:
+    return {member.node_id: member.kv_endpoint for member in status.members if member.voter}
 
 
 def _mark(status: NodeStatus) -> str:
@@ -40,10 +48,10 @@ def _mark(status: NodeStatus) -> str:
     return getattr(status, "_witness_mark", None) or ""
 
 
-def _ways(topology: Topology, fit: dict[str, NodeStatus], followers: dict[int, str]) -> dict[int, str]:
+def _ways(topology: Topology, fit: dict[str, NodeStatus], followers: _Addresses) -> _Addresses:
     """One address for each follower that can serve, the best first. After a failure, it must give a new status."""
     addresses = [topology.addresses[endpoint] for endpoint in fit]
-    ways: dict[int, str] = {}
+    ways: _Addresses = {}
     for address in sorted(addresses, key=lambda each: (each.dismissed_at, each.took_s)):
         node_id = fit[address.endpoint].node_id
         if node_id in followers and topology.nodes[node_id].status_at > address.dismissed_at:
@@ -51,12 +59,13 @@ def _ways(topology: Topology, fit: dict[str, NodeStatus], followers: dict[int, s
     return ways
 
 
-def _next_to_dial(topology: Topology, followers: dict[int, str], ways: dict[int, str]) -> list[str]:
+def _next_follower(topology: Topology, followers: _Addresses, ways: _Addresses) -> list[str]:
     """One follower's own address. A follower that the client has not met comes first: the other may have failed."""
     new = [node_id for node_id, own in followers.items() if node_id not in ways and own not in topology.addresses]
     return [followers[min(new, key=topology.nodes.__contains__)]] if new else []
 
 
-def _may_dial(topology: Topology, now: float) -> bool:
+def _dialling(topology: Topology, wanted: list[str], now: float) -> Choice:
     """An answer that is awaited may bring a witness. And after slow handshakes or overload, a dial can wait."""
-    return not any(each.asking or now < each.paced_until for each in topology.addresses.values())
+    waits = any(each.asking or now < each.paced_until for each in topology.addresses.values())
+    return Choice({}, [] if waits else wanted)

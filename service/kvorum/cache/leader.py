@@ -182,8 +182,8 @@ class Leader:
             outcome = self.caches.write(request, self._wall_ms())
             self._outcomes.note(request, outcome)
         evicted = yield from self._evict(request.cache, deadline)
-        if isinstance(outcome, Reply) and self._is_witnessed(request, term):
-            pending.replied(outcome._replace(evicted=evicted) if evicted else outcome)
+        if self._is_witnessed(request, term):
+            _answer(pending, outcome, evicted)
         else:
             self._acknowledge(outcome, evicted, pending, deadline, term)
 
@@ -209,10 +209,7 @@ class Leader:
         self, outcome: Reply | Refusal, evicted: int, pending: Pending, deadline: float, term: int
     ) -> None:
         def confirmed() -> None:
-            if isinstance(outcome, Refusal):
-                pending.refused(outcome)
-            else:
-                pending.replied(outcome._replace(evicted=evicted) if evicted else outcome)
+            _answer(pending, outcome, evicted)
 
         if self._leads_in(term):
             self._confirm(confirmed, lambda _: pending.refused(_UNCONFIRMED), deadline)
@@ -235,6 +232,13 @@ class Leader:
             self._reads.ask(Waiting(answered, refused), now, deadline)
         else:
             answered()
+
+
+def _answer(pending: Pending, outcome: Reply | Refusal, evicted: int) -> None:
+    if isinstance(outcome, Refusal):
+        pending.refused(outcome)
+    else:
+        pending.replied(outcome._replace(evicted=evicted) if evicted else outcome)
 
 
 class Waiting:

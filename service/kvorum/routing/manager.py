@@ -119,9 +119,11 @@ class RoutingManager:
 
     # --- reads ---
 
-    def read(self, level: str, pending: PendingRead, received: float, deadline: float) -> bool:
+    def read(self, level: str, pending: PendingRead, received: float, deadline: float, marks: bytes = b"") -> bool:
         """
         Find out whether this node's data is new enough for a read at a consistency level; if not, wait until it is.
+
+        ``marks`` are those of the followers that the client asks itself.
 
         Returns:
             True if the caller may read at once; ``pending`` is then forgotten. False if ``pending`` is (or already
@@ -130,6 +132,8 @@ class RoutingManager:
         if level == Consistency.LOCAL:
             return received < self._fresh_until or self._read_local(pending, received, deadline)
         if level == Consistency.READ_INDEX:
+            if marks and self.witnesses is not None and self.witnesses.spare_the_round(marks, received):
+                return True
             if not self._standing.has_peers and self._is_current(received):
                 return True  # a cluster of one: its own state is linearizable as it stands
             if self._standing.only_reads:

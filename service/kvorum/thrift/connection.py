@@ -372,7 +372,7 @@ class Connection(asyncio.Protocol):
                 self._note_held()
                 break
             turn -= 1
-            route = fast.get(data[at + 7 : at + 9])  # by the length and the first letter of the method's name
+            route = fast.get(data[at + 7]) if size - at > 7 else None  # by the length of the method's name
             decoded = route[0](data, at) if route is not None else None
             if decoded is None or route is None:
                 if replies:

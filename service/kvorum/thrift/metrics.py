@@ -53,8 +53,6 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
     )
     waiting = [({"method": m.name}, m.in_flight) for m in methods]
     yield Metric("kvorum_rpc_in_flight", "gauge", "Calls in progress.", list(waiting))
-    text = "Answers to clients that ask a follower beside the leader. The other metrics of calls leave these out."
-    yield Metric("kvorum_witness_answers_total", "counter", text, [({}, server.edge.witness_method.ok)])
     rejected = dict.fromkeys(_REJECTIONS.values(), 0)
     for method in methods:
         for code, reason in _REJECTIONS.items():
@@ -100,6 +98,8 @@ def _admission(server: ThriftServer) -> Iterable[Metric]:
 
 def _connections(server: ThriftServer) -> Iterable[Metric]:
     yield gauge("kvorum_client_connections", "Open client connections.", server.connection_count)
+    text = "Answers to clients that ask a follower beside the leader. The other metrics of calls leave these out."
+    yield Metric("kvorum_witness_answers_total", "counter", text, [({}, server.edge.witness_method.ok)])
     yield gauge("kvorum_watches", "Open watches.", server.edge.methods["watch"].in_flight)
     yield counter("kvorum_watch_events_total", "Events sent to watchers.", server.edge.watchers.events_total)
     malformed = [({"reason": reason}, count) for reason, count in server.malformed_counts.items()]

@@ -39,11 +39,10 @@ class Routes:
     def __init__(self, edge: Edge) -> None:
         methods = edge.methods | {edge.witness_method.name: edge.witness_method}
         self.by_name = {name.encode(): (methods[name], CALL_TYPES[name]) for name in codec.METHODS}
-        self.fast: dict[bytes, tuple[FastDecoder, Method, type[Call]]] = {
-            bytes([len(name), ord(name[0])]): (decoder, methods[name], CALL_TYPES[name])
-            for name, decoder in FAST_DECODERS.items()
+        self.fast: dict[int, tuple[FastDecoder, Method, type[Call]]] = {
+            len(name): (decoder, methods[name], CALL_TYPES[name]) for name, decoder in FAST_DECODERS.items()
         }
-        assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length or first letter"
+        assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length"
         self.unknown = edge.unknown_method
         self.rules = {
             name.encode(): codec.list_rules(name, CALL_TYPES[name].list_limits(edge.settings)) for name in codec.METHODS

@@ -3,6 +3,7 @@
 import pytest
 
 import kvorum
+from kvorum.testing import LocalCluster
 from kvorum_client._base import times
 from kvorum_client._calls import witnesses
 from kvorum_client._connections import line
@@ -31,19 +32,20 @@ def until_witnessed(cluster, call):
 
 
 @pytest.fixture
-def patient(monkeypatch):
+def cluster(request, tmp_path, monkeypatch):
     """A busy machine must not look like a late node."""
     monkeypatch.setattr(times, "WITNESS_S", 0.3)
     monkeypatch.setattr(line, "PATIENCE_S", 0.3)
+    with LocalCluster(tmp_path, size=getattr(request, "param", 3)) as made:
+        made.start()
+        made.leader()
+        yield made
 
 
-@pytest.mark.usefixtures("patient")
 @pytest.mark.extended(after=1)
-@pytest.mark.parametrize("size", [3, 5])
-def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(make_cluster, size):
+@pytest.mark.parametrize("cluster", [3, 5], indirect=True)
+def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(cluster):
     """One address is enough. The option keeps a program at that address."""
-    cluster = make_cluster(size)
-    cluster.start()
     leader = cluster.leader()
     followers = [node for node in cluster.nodes if node is not leader]
     url = f"kvorum://{followers[0].endpoint}"
@@ -65,13 +67,9 @@ def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(make_cluster, size
             node.resume()
 
 
-@pytest.mark.usefixtures("patient")
 @pytest.mark.extended
-def test_no_read_is_old_while_each_node_freezes_in_turn(make_cluster):
+def test_no_read_is_old_while_each_node_freezes_in_turn(cluster):
     """Afterwards the reader has a witness again."""
-    cluster = make_cluster(3)
-    cluster.start()
-    cluster.leader()
     with kvorum.connect(cluster.url) as reader, kvorum.connect(cluster.url) as writer:
         for number, node in enumerate(2 * cluster.nodes):
             until_witnessed(cluster, lambda: reader.get("k"))

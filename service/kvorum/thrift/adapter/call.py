@@ -295,17 +295,12 @@ class ReadCall(Call):
         routing = self.connection.edge.routing
         if version is None:
             level = (LEVELS.get(consistency) or checked_level(consistency)) if consistency else routing.default_level
-            legal = self.is_witnessed(marks) or routing.read(level, self, self.received, self.deadline)
+            legal = routing.read(level, self, self.received, self.deadline, marks)
         else:
             check_version(version)
             legal = routing.read_at(version, self, self.received, self.deadline)
         if legal:
             self.permitted()
-
-    def is_witnessed(self, marks: bytes) -> bool:
-        """Whether the client's witnesses make a read legal right now, at any level."""
-        witnesses = self.connection.edge.routing.witnesses if marks else None
-        return witnesses is not None and witnesses.spare_the_round(marks, self.received)
 
     def permitted(self) -> None:
         """Reading is legal right now: read if it is this call's turn, else when it comes."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.loop.scheduler import Scheduler
@@ -82,9 +83,7 @@ class Edge:
         self.timeout_s = settings.request_timeout_s
         self.key_bytes_max = settings.key_bytes_max
         self.value_bytes_max = settings.value_bytes_max
-        self.methods = {name: Method(name) for name in codec.METHODS}
-        self.witness_method = self.methods.pop("witness")
-        """Counted apart: each of its calls is a part of a request to another node."""
+        self.methods = {name: Method(name) for name in codec.METHODS if name != self.witness_method.name}
         self.unknown_method = Method(UNKNOWN_METHOD)
         self.access = Access()
         self.admission = self._new_admission(logger)
@@ -103,6 +102,11 @@ class Edge:
         self.recent = RecentAverage(clock, self.methods)
         self.watchers = Watchers(routing, state, scheduler, clock, on_defect, self.call_later, logger)
         """Those who wait for changes."""
+
+    @cached_property
+    def witness_method(self) -> Method:
+        """Counted apart from `methods`: each of its calls is a part of a request to another node."""
+        return Method("witness")
 
     def _new_admission(self, logger: structlog.typing.FilteringBoundLogger) -> Admission:
         heavy_clients = HeavyClients(self.access.user_of, logger)

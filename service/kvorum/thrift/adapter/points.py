@@ -66,7 +66,7 @@ class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
         self.versioned = consistency
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
-        if (marks and self.is_witnessed(marks)) or routing.read(level, self, received, deadline):
+        if routing.read(level, self, received, deadline, marks):
             self.permitted()
 
     @property

@@ -33,7 +33,7 @@ class Routing(Protocol):
         """Renew a lease; tells ``pending`` exactly once."""
         ...
 
-    def read(self, level: str, pending: PendingRead, received: float, deadline: float) -> bool:
+    def read(self, level: str, pending: PendingRead, received: float, deadline: float, marks: bytes = b"") -> bool:
         """True: legal right now. False: ``pending`` is or was told."""
         ...
 

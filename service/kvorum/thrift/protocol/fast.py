@@ -9,7 +9,7 @@ property test holds the two equal.
 from __future__ import annotations
 
 import struct
-from functools import cache, partial
+from functools import cache
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.operations import CONSISTENCY_ALIASES
@@ -60,19 +60,16 @@ def _decode_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
 
 
 FEW_KEYS: Final = 16
-"""A call of the cache with more keys takes the general way, which counts the memory of its lists."""
+"""A cacheGet of more keys takes the general way, which counts the memory of its list."""
+_read_cache_get: Final = request_reader("cacheGet")
 
 
-def _decode_few_keys(read: Reader, data: bytes, at: int) -> tuple[int, bytes, Request] | None:
-    return read(data, at, FEW_KEYS)
+def _decode_cache_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
+    return _read_cache_get(data, at, FEW_KEYS)
 
 
-FAST_DECODERS: Final[dict[str, FastDecoder]] = {
-    "get": _decode_get,
-    **{method: partial(_decode_few_keys, request_reader(method)) for method in ("cacheGet", "cacheWrite")},
-    **{
-        method: request_reader(method)
-        for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "witness")
-    },
+FAST_DECODERS: Final[dict[str, FastDecoder]] = {"get": _decode_get, "cacheGet": _decode_cache_get} | {
+    method: request_reader(method)
+    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "witness")
 }
-"""Tried first. By method name; the length of a name and its first letter tell which to try."""
+"""Tried first. By method name; the names differ in length, so one byte of a message tells which to try."""

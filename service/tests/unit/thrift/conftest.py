@@ -144,7 +144,7 @@ class DecidedRouting:
         else:
             pending.renewed(lease.ttl_ms)
 
-    def read(self, level: str, pending, received: float, deadline: float) -> bool:
+    def read(self, level: str, pending, received: float, deadline: float, marks: bytes = b"") -> bool:
         self.levels.append(level)
         self.deadlines.append(deadline)
         return self._read(pending)
