@@ -13,12 +13,7 @@ from kvorum.core.exit_codes import ExitCode
 
 def main() -> None:
     """Run the command line; ends the process with its exit code."""
-    if os.getpid() == 1:
-        signal.signal(signal.SIGTERM, _terminate)  # before the imports, which take seconds on a busy machine
-    if sys.argv[1:2] in (["serve"], ["archive"]):
-        from kvorum.app._signals import take_signals
-
-        take_signals()
+    _prepare_signals()
     _prepare_output()
     try:
         from kvorum.cli.commands import app
@@ -39,6 +34,16 @@ def main() -> None:
         _end(None)
     except OSError as problem:
         _end(f"{problem.filename or 'the output cannot be written'}: {problem.strerror or problem}")
+
+
+def _prepare_signals() -> None:
+    """Set handlers before the imports, which take seconds on a busy machine."""
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, _terminate)
+    if sys.argv[1:2] in (["serve"], ["archive"]):
+        from kvorum.app._signals import take_signals
+
+        take_signals()
 
 
 def _prepare_output() -> None:

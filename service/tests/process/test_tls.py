@@ -17,12 +17,14 @@ import pytest
 import kvorum
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import HandshakeKind, encode_greeting, encode_handshake
+from kvorum.security.certificates import Files
 from kvorum_client import PermissionDeniedError
 from tests.process.metrics_page import PAGE, documented, exported
 from tests.support.certificates import Authority
 from tests.support.fork_server import kvorum_with
 from tests.support.harness import kvorum as kvorum_command
 from tests.support.harness import says
+from tests.support.renewals import BAD, ROOT, issue, trust
 from tests.support.waiting import eventually
 from tests.support.wire import Connection, get, ping, set_key
 
@@ -74,6 +76,31 @@ async def test_certificates_change_under_open_connections(make_cluster: Callable
         assert (await secure.call(get(b"k"))).value == b"v"
         async with await leader.connect() as plain:
             assert (await plain.call(get(b"k"))).value == b"v"
+
+
+async def test_rollout_after_a_bad_renewal_stops_at_its_first_node(make_cluster, tmp_path):
+    """That node hears the leader, but can't answer. Good files heal it without another restart."""
+    settings = Authority(tmp_path).settings("localhost", peers='"require"')
+    files = Files(tmp_path / "tls.crt", tmp_path / "tls.key", tmp_path / "ca.crt")
+    trust(files, ROOT)
+    issue(files)
+    cluster = make_cluster(settings=settings)
+    for node in cluster.nodes:
+        node.program = kvorum_with("kvorum.app.encryption", LOOK_S=0.2)
+    leader = await cluster.serve()
+    follower = next(node for node in cluster.nodes if node is not leader)
+    issue(files, **BAD["clientAuth"])
+    await says(leader, "clientAuth")
+    assert leader.metrics()["kvorum_tls_certificate_unusable"] == 1
+
+    follower.stop()
+    follower.start()
+    await says(follower, "the certificate in use has a problem")
+    await says(follower, '"started"')
+    await eventually(lambda: follower.page()["checks"]["caught_up"])
+    assert not follower.ready()
+    issue(files)
+    await eventually(follower.ready)
 
 
 async def test_metrics_of_tls_are_documented(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:

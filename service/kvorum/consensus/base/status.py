@@ -123,6 +123,10 @@ class Status:
     def _knows_live_leader(self) -> bool:
         return self._standing.leader is not None and self.contact_age_s() < self._settings.node_timeout_s
 
+    def _reaches_leader(self) -> bool:
+        """A follower that only hears its leader adds nothing to the quorum, so a rollout must stop at it."""
+        return self._standing.is_leader or self._standing.leader in self._contacts.greetings
+
     def readiness(self) -> list[tuple[str, bool]]:
         """Named checks behind /readyz."""
         standing = self._standing
@@ -132,7 +136,7 @@ class Status:
         )
         return [
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
-            ("leader", self._knows_live_leader()),
+            ("leader", self._knows_live_leader() and self._reaches_leader()),
             ("caught_up", caught_up and not self.has_backlog()),
             ("complete", machine is not None),  # the cluster has been formed
             ("disk_space", standing.has_space),

@@ -1,55 +1,12 @@
 """A node tries a certificate before it uses it."""
 
-from datetime import UTC, datetime, timedelta
-
 import pytest
-import trustme
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
-from cryptography.x509.oid import ExtendedKeyUsageOID as Usage
 from structlog.testing import CapturingLogger
 
 from kvorum.security import certificates
 from kvorum.security.certificates import Credentials, Files
+from tests.support.renewals import BAD, DAY, FOR_NOBODY, HOST, INTERMEDIATE, NOT_FOR_PEERS, OTHER, ROOT, issue, trust
 from tests.support.waiting import eventually
-
-HOST, DAY = "node.example", 86400
-ROOT, OTHER = trustme.CA(), trustme.CA()
-INTERMEDIATE = ROOT.create_child_ca()
-FOR_NOBODY = {
-    "serverAuth": {"usages": [Usage.CLIENT_AUTH]},
-    "has expired": {"seconds": (-2 * DAY, -DAY)},
-    "not yet valid": {"seconds": (DAY, 2 * DAY)},
-}
-NOT_FOR_PEERS = {
-    "clientAuth": {"usages": [Usage.SERVER_AUTH]},
-    "intermediate": {"by": INTERMEDIATE},
-    "not signed by a CA": {"by": OTHER},
-    "not valid for node.example": {"name": "other.example"},
-    "can't call this one": {"name": "*.example"},  # too wide for OpenSSL
-}
-BAD = FOR_NOBODY | NOT_FOR_PEERS
-
-
-def issue(files, *, by=ROOT, name=HOST, usages=(Usage.SERVER_AUTH, Usage.CLIENT_AUTH), seconds=(-DAY, DAY)):
-    """Write a certificate without its chain, and its key."""
-    key, pem = ec.generate_private_key(ec.SECP256R1()), serialization.Encoding.PEM
-    issuer = x509.load_pem_x509_certificate(by.cert_pem.bytes()).subject
-    dates = [datetime.now(UTC) + timedelta(seconds=each) for each in seconds]
-    made = (
-        x509.CertificateBuilder(issuer, x509.Name.from_rfc4514_string("CN=node"), key.public_key(), 1, *dates)
-        .add_extension(x509.SubjectAlternativeName([x509.DNSName(name)]), critical=False)
-        .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
-        .sign(serialization.load_pem_private_key(by.private_key_pem.bytes(), None), hashes.SHA256())
-    )
-    files.key.write_bytes(key.private_bytes(pem, serialization.PrivateFormat.PKCS8, serialization.NoEncryption()))
-    files.certificate.write_bytes(made.public_bytes(pem))
-
-
-def trust(files, *authorities):
-    """Write the file of CAs."""
-    files.authority.write_bytes(b"".join(each.cert_pem.bytes() for each in authorities))
 
 
 def takes(credentials, *, always=True):
