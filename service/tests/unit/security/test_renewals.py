@@ -2,7 +2,9 @@
 
 import pytest
 from structlog.testing import CapturingLogger
+from typer.testing import CliRunner
 
+from kvorum.cli.commands import app
 from kvorum.security import certificates
 from kvorum.security.certificates import Credentials, Files
 from tests.support.renewals import BAD, DAY, FOR_NOBODY, HOST, INTERMEDIATE, NOT_FOR_PEERS, OTHER, ROOT, issue, trust
@@ -125,3 +127,19 @@ async def test_time_alone_ends_a_refusal(files, former, renewed, stays_bad):
     if not takes(node):
         await eventually(lambda: takes(node, always=False))
     assert node.is_bad == stays_bad
+
+
+@pytest.mark.slow
+def test_check_config_in_a_pod_tries_the_files_if_it_has_them(files, tmp_path):
+    """The init container has none."""
+    config = tmp_path / "kvorum.toml"
+    config.write_text(
+        '[discovery]\nmethod = "kubernetes"\n[tls]\npeers = "require"\n'
+        f'cert_file = "{files.certificate}"\nkey_file = "{files.key}"\nca_file = "{files.authority}"\n'
+    )
+    pod = CliRunner(env={"POD_NAME": "kvorum-2", "POD_NAMESPACE": "data"})
+    issue(files, **BAD["clientAuth"])
+    mounted = pod.invoke(app, ["check-config", "--config", str(config)])
+    files.certificate.unlink()
+    unmounted = pod.invoke(app, ["check-config", "--config", str(config)])
+    assert [(each.exit_code, "clientAuth" in each.output) for each in (mounted, unmounted)] == [(0, True), (0, False)]
