@@ -71,6 +71,7 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
     public |= {"kvorum_idl": ["_clock"], "kvorum_idl._clock": ["monotonic", "sleep", "steady", "wall"]}  # one clock
     public["kvorum_idl._clock"].append("patched_wall_ms")
     public |= {"kvorum_idl._cache": ["KEYS_MAX", "VALUE_BYTES_MAX"], "kvorum_idl.values": ["COUNTER_LIMIT"]}
+    public["kvorum_idl._quantities"] = ["parse_duration", "parse_seconds", "parse_size"]
     imported = set()
     for path, node in nodes_of(users=True):
         if isinstance(node, ast.Import | ast.ImportFrom):

@@ -16,7 +16,9 @@ NEAR_SHARE: Final = 0.8
 """As in the alert KvorumLimitNear."""
 
 
-def limit_lines(nodes: Sequence[Node], leader: NodeStatus | None, pages: Mapping[str, Mapping[str, Any]]) -> Iterator[str]:
+def limit_lines(
+    nodes: Sequence[Node], leader: NodeStatus | None, pages: Mapping[str, Mapping[str, Any]]
+) -> Iterator[str]:
     """The leader's store decides. A follower's stands in for it behind a port-forward."""
     view = leader or newest_view(node.answer for node in nodes)
     if view is not None and view.store_full:
@@ -28,4 +30,5 @@ def limit_lines(nodes: Sequence[Node], leader: NodeStatus | None, pages: Mapping
     for node in nodes:
         used = pages.get(node.endpoint, {}).get("connections")
         if used and used["open"] > NEAR_SHARE * used["limit"] and not node.is_crowded:
-            yield f"{node.endpoint} uses {used['open']:,} of its limit of {used['limit']:,} connections ({used['set_by']})"
+            limit = f"{used['limit']:,} connections ({used['set_by']})"
+            yield f"{node.endpoint} uses {used['open']:,} of its limit of {limit}"

@@ -34,12 +34,17 @@ from kvorum_client import NodeStatus
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
 
+    from rich.table import Table
+
     from kvorum.cli.nodes import Node
     from kvorum_client import KvorumError, Member
 
     Answers = Mapping[str, NodeStatus | KvorumError]
     Pages = Mapping[str, Mapping[str, Any]]
 
+
+_STOPPING: Final = "[yellow]stopping[/yellow]"
+_IN_CONTACT: Final = "in contact"
 
 _FROM_PAGES: Final = (
     "access",
@@ -196,49 +201,60 @@ def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
 
 
 def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
-    from rich.table import Table
-
+    table = _new_table()
     commit = max((node.answer.commit_index for node in nodes if isinstance(node.answer, NodeStatus)), default=0)
-    table = Table(title=None)
-    for heading in ("endpoint", "node", "role", "term", "leader", "commit", "applied", "behind", "uptime", "version"):
-        table.add_column(heading, justify="left" if heading in {"endpoint", "role", "version"} else "right")
-    stopping = {endpoint for endpoint, page in pages.items() if page.get("stopping")}
-    problems, beyond = [], _beyond_tunnel(nodes) - stopping
+    beyond = _beyond_tunnel(nodes)
+    problems, states = [], set()
     for node in nodes:
-        answer, number = node.answer, "" if node.node_id is None else str(node.node_id)
-        if node.endpoint in stopping and not isinstance(answer, NodeStatus):  # its client port has closed
-            table.add_row(node.endpoint, number, "[yellow]stopping[/yellow]", *[""] * 7)
+        page, number = pages.get(node.endpoint, {}), "" if node.node_id is None else str(node.node_id)
+        if isinstance(node.answer, NodeStatus):
+            table.add_row(node.endpoint, number, *_cells(node.answer, page, commit))
             continue
-        if node.endpoint in beyond:
-            table.add_row(node.endpoint, number, "in contact", *[""] * 7)
-            continue
-        if not isinstance(answer, NodeStatus):
-            state = "refuses" if node.refuses else "unreachable"
-            table.add_row(node.endpoint, number, f"[red]{state}[/red]", *[""] * 7)
-            problems.append(f"{node.endpoint}: {answer}")
-            continue
-        role = f"[green]{answer.role}[/green]" if answer.role == "leader" else answer.role
-        membership = pages.get(node.endpoint, {}).get("membership")
-        if membership in {"removed", "replaced"}:
-            role = f"[red]{membership}[/red]"
-        table.add_row(
-            node.endpoint,
-            number,
-            role,
-            str(answer.term),
-            "-" if answer.leader_id is None else str(answer.leader_id),
-            str(answer.commit_index),
-            str(answer.applied_index),
-            show_behind(max(0, commit - answer.applied_index), commit),
-            _duration(answer.uptime_seconds),
-            answer.server_version,
-        )
+        state = _state_without_answer(node, page, beyond)
+        states.add(state)
+        table.add_row(node.endpoint, number, state)
+        if state not in {_STOPPING, _IN_CONTACT}:
+            problems.append(f"{node.endpoint}: {node.answer}")
     terminal = console()
     terminal.print(table)
-    if beyond:
+    if _IN_CONTACT in states:
         problems.append("in contact: the node that answers hears them; their own addresses do not work from here")
     for problem in problems:
         terminal.print(problem, markup=False, soft_wrap=True)
+
+
+def _new_table() -> Table:
+    from rich.table import Table
+
+    table = Table(title=None)
+    for heading in ("endpoint", "node", "role", "term", "leader", "commit", "applied", "behind", "uptime", "version"):
+        table.add_column(heading, justify="left" if heading in {"endpoint", "role", "version"} else "right")
+    return table
+
+
+def _state_without_answer(node: Node, page: Mapping[str, Any], beyond: set[str]) -> str:
+    if page.get("stopping"):  # its client port has closed
+        return _STOPPING
+    if node.endpoint in beyond:
+        return _IN_CONTACT
+    return "[red]refuses[/red]" if node.refuses else "[red]unreachable[/red]"
+
+
+def _cells(answer: NodeStatus, page: Mapping[str, Any], commit: int) -> list[str]:
+    """The columns from the role on."""
+    role = f"[green]{answer.role}[/green]" if answer.role == "leader" else answer.role
+    if page.get("membership") in {"removed", "replaced"}:
+        role = f"[red]{page['membership']}[/red]"
+    return [
+        role,
+        str(answer.term),
+        "-" if answer.leader_id is None else str(answer.leader_id),
+        str(answer.commit_index),
+        str(answer.applied_index),
+        show_behind(max(0, commit - answer.applied_index), commit),
+        _duration(answer.uptime_seconds),
+        answer.server_version,
+    ]
 
 
 def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
@@ -250,10 +266,12 @@ def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
     failed = {node.endpoint for node in nodes if not (isinstance(node.answer, NodeStatus) or node.refuses)}
     if any(node.endpoint in own - failed for node in nodes):
         return set()
-    heard = (
-        each for each in view.members if each.last_contact_ms is not None and each.last_contact_ms < SILENT_S * 1000
-    )
-    return failed & {member.kv_endpoint for member in heard}
+    return failed & _heard_by(view)
+
+
+def _heard_by(view: NodeStatus) -> set[str]:
+    ages_ms = {member.kv_endpoint: member.last_contact_ms for member in view.members}
+    return {endpoint for endpoint, age_ms in ages_ms.items() if age_ms is not None and age_ms < SILENT_S * 1000}
 
 
 def _print_reasons(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages) -> None:

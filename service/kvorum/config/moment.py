@@ -66,10 +66,7 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
         ValueError: It is no time, or not a certain one.
     """
     text = " ".join(text.split())
-    if now_ms is not None and text.lower() == "now":
-        return now_ms
-    span = re.sub(r"(?i)^an? ", "1 ", text[:-3].rstrip())
-    if now_ms is not None and text.lower().endswith("ago") and (seconds := parse_duration(span)) is not None:
+    if now_ms is not None and (seconds := _seconds_ago(text)) is not None:
         return max(0, now_ms - round(1000 * seconds))
     found = _TIME.fullmatch(_with_iso_date(text))
     days_back = _DAYS_BACK.get(found["day"].lower()) if found else None
@@ -78,15 +75,30 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
     zone, day = _zone(text, found["zone"]), found["day"]
     if days_back is not None and now_ms is not None:
         day = str(datetime.fromtimestamp(now_ms / 1000, zone).date() - timedelta(days=days_back))
+    return _since_epoch_ms(text, _wall_time(text, day, found), zone)
+
+
+def _seconds_ago(text: str) -> float | None:
+    """Of ``now`` or ``10m ago``; None for any other text."""
+    if text.lower() == "now":
+        return 0
+    span = re.sub(r"(?i)^an? ", "1 ", text[:-3].rstrip())
+    return parse_duration(span) if text.lower().endswith("ago") else None
+
+
+def _wall_time(text: str, day: str, found: re.Match[str]) -> datetime:
     hour = int(found["hour"])
     if found["half"]:
         if not 1 <= hour <= 12:
             _refuse(text, "is no time: with am or pm, the hour must be in 1..12")
         hour = hour % 12 + 12 * (found["half"].lower() == "pm")
     try:
-        written = datetime.fromisoformat(f"{day}T{hour:02}{found['rest']}")
+        return datetime.fromisoformat(f"{day}T{hour:02}{found['rest']}")
     except ValueError as problem:
         _refuse(text, f"is no time: {problem}")
+
+
+def _since_epoch_ms(text: str, written: datetime, zone: tzinfo) -> int:
     first, second = written.replace(tzinfo=zone), written.replace(tzinfo=zone, fold=1)
     if first.utcoffset() != second.utcoffset():
         _refuse(text, f"is skipped or repeated when clocks change; give the offset: {first:%z} or {second:%z}")

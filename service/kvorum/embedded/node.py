@@ -29,7 +29,7 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Cluster, Database, Settings
+from kvorum.config.settings import Cache, Cluster, Database, Expiry, Mvcc, Settings
 from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
@@ -75,6 +75,14 @@ _log: Final = structlog.wrap_logger(
     structlog.ReturnLogger(), [_to_program], structlog.make_filtering_bound_logger(logging.WARNING), dict
 ).bind()
 """Takes warnings and errors alone. The configuration of structlog belongs to the program."""
+
+
+def _from_environment() -> tuple[Expiry, Mvcc, Cache]:
+    warnings: list[str] = []
+    sections = from_environment(warnings)
+    for warning in warnings:
+        _log.warning(warning)
+    return sections
 
 
 class _Executor(ThreadPoolExecutor):
@@ -190,10 +198,7 @@ class EmbeddedNode:
 
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
-        warnings: list[str] = []
-        expiry, mvcc, cache = from_environment(warnings)
-        for warning in warnings:
-            _log.warning(warning)
+        expiry, mvcc, cache = _from_environment()
         settings = Settings(
             # Later versions gain nothing on one machine, and would keep earlier releases from opening the directory.
             cluster=Cluster(version_max=ONE_REQUEST),

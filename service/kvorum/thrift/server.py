@@ -79,6 +79,8 @@ class ThriftServer:
     tls: Handshakes | None = None
     """Makes connections that begin with TLS encrypted ones; None: they are malformed. Set before `start`."""
 
+    _malformed_logged = _defect_logged = _full_logged = -LOG_INTERVAL_S
+
     _will_flush = False
     """Within `flush_after`."""
 
@@ -138,7 +140,6 @@ class ThriftServer:
         self._empty = asyncio.Event()
         self._empty.set()
         self._stopping = False
-        self._malformed_logged = self._defect_logged = self._full_logged = -LOG_INTERVAL_S
         self._malformed_unlogged = 0
         self.malformed_counts = dict.fromkeys(MALFORMED_REASONS, 0)
         self.connections_refused = self.connections_displaced = 0

@@ -38,7 +38,7 @@ def retain(monkeypatch):
 
     def retain(seconds):
         mvcc = Mvcc(retention_seconds=seconds)
-        monkeypatch.setattr("kvorum.embedded.node.from_environment", lambda _: (Expiry(), mvcc, Settings().cache))
+        monkeypatch.setattr("kvorum.embedded.node._from_environment", lambda: (Expiry(), mvcc, Settings().cache))
 
     return retain
 

@@ -41,6 +41,8 @@ class Edge:
 
     cache: Cache
     """Set by whoever connects the node's parts."""
+    store_full: Callable[[], str | None] | None = None
+    """What getStatus says of a full store: ``quota`` or ``disk``."""
 
     def __init__(
         self,
@@ -91,8 +93,6 @@ class Edge:
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[Rights | None], str] | None = None
         """What getStatus adds for a console, given the client's rights."""
-        self.store_full: Callable[[], str | None] = lambda: None
-        """What getStatus says of a full store: ``quota`` or ``disk``."""
         self.aside: Aside | None = None
         """There while this node has stepped aside."""
         self.contenders = Contenders()

@@ -129,7 +129,7 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         # At a weaker default level most reads need no round, so witnesses would only slow them down.
         if edge.routing.witnesses is not None and edge.routing.default_level == Consistency.READ_INDEX:
             status["witness_mark"] = edge.routing.witnesses.own_mark() or None
-        status["store_full"] = edge.store_full()
+        status["store_full"] = edge.store_full() if edge.store_full else None
         self.connection.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
             status = {**status, "overview": edge.overview(self.connection.rights)}
