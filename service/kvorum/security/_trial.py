@@ -39,9 +39,11 @@ class Ends(NamedTuple):
 
     server: ssl.SSLContext
     client: ssl.SSLContext
+    """For trials only, because they switch its check of names off."""
 
     def refusal(self, host: str | None = None) -> Refusal | None:
         """Why the handshake fails now; None if it succeeds. The client checks the name only if it has a ``host``."""
+        self.client.check_hostname = host is not None
         up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
         server = self.server.wrap_bio(up, down, server_side=True)
         side = None
@@ -63,7 +65,7 @@ def find_flaws(real: Ends | None, trusting: Ends, host: str | None) -> dict[Flaw
     What is wrong now. Each text continues the words "the certificate".
 
     Args:
-        real: The ends that the node uses; None without a CA.
+        real: Ends that trust the node's CAs; None without a CA.
         trusting: Ends that trust the certificate's own file, and so judge dates and usages without its CA.
         host: At which other nodes call this one; None for a single node.
     """

@@ -128,17 +128,17 @@ class _Reading:
         self.certificate = Certificate("", _names(self.chain[0], files.certificate))
         self.expires = {"certificate": _expiry(self.chain)}
         self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
-        self.dialling = None
+        self.dialling = self._real = None
         if files.authority is not None:
             self.expires["authority"] = _expiry(_certificates(files.authority))
             self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
+            self._real = Ends(self.accepting, _context(ssl.PROTOCOL_TLS_CLIENT, files))
         own = files._replace(authority=files.certificate)
         self._trusting = Ends(_context(ssl.PROTOCOL_TLS_SERVER, own), _context(ssl.PROTOCOL_TLS_CLIENT, own))
 
     def flaws(self, host: str | None) -> dict[Flaw, str]:
         """See `find_flaws`."""
-        real = None if self.dialling is None else Ends(self.accepting, self.dialling)
-        flaws = find_flaws(real, self._trusting, host)
+        flaws = find_flaws(self._real, self._trusting, host)
         if host is not None and not self.certificate.covers(host):  # as a node checks its callers
             flaws[Flaw.OTHER_NAME] = other_name(host)
         return flaws

@@ -143,3 +143,9 @@ def test_check_config_in_a_pod_tries_the_files_if_it_has_them(files, tmp_path):
     files.certificate.unlink()
     unmounted = pod.invoke(app, ["check-config", "--config", str(config)])
     assert [(each.exit_code, "clientAuth" in each.output) for each in (mounted, unmounted)] == [(0, True), (0, False)]
+
+
+def test_trial_without_a_name_leaves_the_check_of_peers_names_on(files):
+    """Newer Pythons refuse a handshake without a name while that check is on."""
+    node = Credentials(files)
+    assert (node.warnings, node.dialling.check_hostname) == ([], True)
