@@ -58,7 +58,7 @@ def test_django_understands_text(caplog):
 @pytest.mark.parametrize(
     ("params", "words"),
     [
-        ({"TIMEOUT": "1M"}, "TIMEOUT must be a number of seconds, not '1M'; it counts as 300"),
+        ({"TIMEOUT": "5m"}, "TIMEOUT must be a number of seconds, not '5m'; it counts as 300"),
         ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'; it counts as 300"),
         ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'; it counts as True"),
         ({"MAX_BYTES": 1000}, "move it into OPTIONS"),

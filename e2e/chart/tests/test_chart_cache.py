@@ -60,7 +60,6 @@ def test_node_gets_the_size_that_was_written(file, size, tmp_path):
         ("resources: {limits: {memory: 268435456}}", 16 * MI),
         ("resources: {limits: {memory: '32e7'}}", 20 * 10**6),
         ("{resources: {limits: {memory: 1Gi}}, config: {rocksdb: {block_cache_size_mb: 512}}}", 64 * MI),
-        ("{resources: {limits: {memory: 1Gi}}, config: {rocksdb: {block_cache_size_mb: 0.5 GiB}}}", 64 * MI),
     ],
 )
 def test_default_shrinks_to_the_memory_and_is_never_refused(file, size, tmp_path):
@@ -70,7 +69,7 @@ def test_default_shrinks_to_the_memory_and_is_never_refused(file, size, tmp_path
 
 def test_bad_value_for_rocksdb_is_left_to_the_node(tmp_path):
     """A node only warns of it."""
-    assert "[cache]" not in configuration(tmp_path, "config.rocksdb.block_cache_size_mb=lots").read_text()
+    assert "[cache]" not in configuration(tmp_path, "config.rocksdb.block_cache_size_mb=4Gi").read_text()
 
 
 def test_refusal_names_a_memory_and_a_size_that_fit(tmp_path):

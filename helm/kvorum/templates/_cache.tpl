@@ -3,20 +3,17 @@ The memory cache, and its place in the pod's memory (docs/operations/production.
 bytes. A node takes its usual memory, and 1.3 times the cache's limit.
 */}}
 
-{{/* A size in config, as a node reads it: (list VALUE UNIT). A plain number and the result count in UNIT bytes. */}}
+{{/* The bytes of a size in config, as a node reads it. */}}
 {{- define "kvorum.cache.setting" -}}
-{{- $text := index . 0 | toString | nospace | upper | replace "I" "i" | replace "_" "" -}}
-{{- $number := include "kvorum.bytes" (trimSuffix "B" $text) -}}
-{{- ternary (div $number (index . 1)) $number (regexMatch "[A-Zi]$" $text) -}}
+{{- $text := toString . | nospace | upper | replace "I" "i" | replace "_" "" -}}
+{{- include "kvorum.bytes" (trimSuffix "B" $text) -}}
 {{- end -}}
 
 {{/* RocksDB's block cache and write buffers, and 256 MiB for Python. The defaults are those of a node. */}}
 {{- define "kvorum.cache.usualMemory" -}}
 {{- $rocksdb := (.Values.config).rocksdb | default dict -}}
-{{- $bufferMi := include "kvorum.cache.setting" (list ($rocksdb.write_buffer_size_mb | default 64) 0x100000) -}}
-{{- $blocksMi := include "kvorum.cache.setting" (list ($rocksdb.block_cache_size_mb | default 256) 0x100000) -}}
-{{- $buffers := mul $bufferMi ($rocksdb.max_write_buffer_number | default 4) -}}
-{{- add 256 $blocksMi $buffers | mul 0x100000 -}}
+{{- $buffers := mul ($rocksdb.write_buffer_size_mb | default 64) ($rocksdb.max_write_buffer_number | default 4) -}}
+{{- add 256 ($rocksdb.block_cache_size_mb | default 256) $buffers | mul 0x100000 -}}
 {{- end -}}
 
 {{/* What a node needs with a cache of this size, in whole MiB: (list $ BYTES). */}}
@@ -77,7 +74,7 @@ warning.
 {{/* Empty unless the pod's memory leaves out a cache that somebody has asked for. The chart refuses nothing in config. */}}
 {{- define "kvorum.cache.warning" -}}
 {{- $given := ((.Values.config).cache).max_bytes | default (include "kvorum.cache.wanted" .) -}}
-{{- $bytes := include "kvorum.cache.setting" (list $given 1) | int64 -}}
+{{- $bytes := include "kvorum.cache.setting" $given | int64 -}}
 {{- $neededMi := include "kvorum.cache.neededMi" (list . $bytes) -}}
 {{- $room := include "kvorum.cache.room" . -}}
 {{- $request := include "kvorum.bytes" (((.Values.resources).requests).memory | default 0) | int64 -}}

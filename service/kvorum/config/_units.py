@@ -1,4 +1,8 @@
-"""Settings whose names end in a unit also take a text with a unit of its own: ``"64Mi"``, ``"1.5s"``."""
+"""
+Settings in bytes, seconds or milliseconds also take a text with a unit: ``"64Mi"``, ``"1.5s"``.
+
+Settings in ``_mb`` don't. Nodes already run with such texts and ignore them, so their pods may lack that memory.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from typing import Final
 from kvorum_idl._quantities import parse_duration, parse_size
 
 _KIB: Final = 1024
-_BYTES: Final = {"bytes": 1, "mb": _KIB * _KIB}
+_BYTES: Final = "bytes"
 _SECONDS: Final = {"ms": 0.001, "seconds": 1}
 
 _PLAUSIBLE_FROM: Final = {
@@ -31,10 +35,8 @@ def _unit_of(key: str) -> str:
 def in_unit_of(key: str, value: object) -> object:
     """A size or a duration as a number in the key's unit. Any other value is left for validation."""
     unit, text = _unit_of(key), str(value).strip()
-    if unit != "bytes" and not text[-1:].isalpha():
-        return value
-    if unit in _BYTES and (size := parse_size(text)) is not None:
-        return size // _BYTES[unit]
+    if unit == _BYTES and (size := parse_size(text)) is not None:
+        return size
     if unit in _SECONDS and (seconds := parse_duration(text)) is not None:
         count = seconds / _SECONDS[unit]
         if math.isclose(count, round(count)):
@@ -44,7 +46,7 @@ def in_unit_of(key: str, value: object) -> object:
 
 def other_spelling(key: str) -> str:
     """Continues "it must be a whole number from 1 to 9"; empty for a key without a unit."""
-    if _unit_of(key) in _BYTES:
+    if _unit_of(key) == _BYTES:
         return ', or such a size with its unit, as in "64Mi" or "30MB"'
     return ', or such a time with its unit, as in "30s" or "5m"' if _unit_of(key) in _SECONDS else ""
 
@@ -54,5 +56,5 @@ def doubt_about(section: str, key: str, value: object) -> str | None:
     number, has_unit = in_unit_of(key, value), str(value).strip()[-1:].isalpha()
     if has_unit or not isinstance(number, int) or not 0 < number < _PLAUSIBLE_FROM.get((section, key), 0):
         return None
-    counted, likely = ("bytes", "Mi") if _unit_of(key) in _BYTES else ("milliseconds", "s")
+    counted, likely = ("bytes", "Mi") if _unit_of(key) == _BYTES else ("milliseconds", "s")
     return f'[{section}] {key} = {number} means only {number} {counted}; did you mean "{number}{likely}"?'

@@ -22,18 +22,18 @@ import traceback
 import weakref
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Protocol, TypeVar, cast
 
 import structlog
 import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Cache, Cluster, Database, Expiry, Mvcc, Settings
+from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
+from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
-from kvorum.embedded._environment import from_environment
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
 from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
@@ -76,13 +76,23 @@ _log: Final = structlog.wrap_logger(
 ).bind()
 """Takes warnings and errors alone. The configuration of structlog belongs to the program."""
 
+_OF_STORE: Final = tuple(
+    f"KVORUM_{section}__" for section in ("CACHE", "LIMITS", "MVCC", "QUOTA", "ROCKSDB", "SESSIONS", "WAL")
+)
+"""Variables that a user could expect to work without a server too."""
 
-def _from_environment() -> tuple[Expiry, Mvcc, Cache]:
+
+def _from_environment() -> tuple[Expiry, Mvcc]:
+    """What the environment may set here; its other variables may be meant for a server."""
+    heeded = ("KVORUM_EXPIRY__", "KVORUM_MVCC__ERASE_AFTER_SECONDS")
+    variables = {name: text for name, text in os.environ.items() if name.startswith(heeded)}
     warnings: list[str] = []
-    sections = from_environment(warnings)
+    if ignored := sorted(name for name in os.environ if name.startswith(_OF_STORE) and name not in variables):
+        warnings.append(f"file: and memory: databases ignore {', '.join(ignored)}")
+    sections = build_sections(read_environment(variables, warnings, {}), warnings)
     for warning in warnings:
         _log.warning(warning)
-    return sections
+    return cast("Expiry", sections["expiry"]), cast("Mvcc", sections["mvcc"])
 
 
 class _Executor(ThreadPoolExecutor):
@@ -198,14 +208,13 @@ class EmbeddedNode:
 
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
-        expiry, mvcc, cache = _from_environment()
+        expiry, mvcc = _from_environment()
         settings = Settings(
             # Later versions gain nothing on one machine, and would keep earlier releases from opening the directory.
             cluster=Cluster(version_max=ONE_REQUEST),
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,
-            cache=cache,
             data_directory=self.directory / NODE,
         )
         # The limit on open files is the program's, and all clients are trusted.

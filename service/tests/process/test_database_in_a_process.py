@@ -16,7 +16,7 @@ import pytest
 
 import kvorum
 from kvorum.embedded import node as embedded
-from kvorum.embedded._environment import from_environment
+from kvorum.embedded.node import _from_environment
 from kvorum.testing import LocalCluster
 from tests.support.programs import PYTHON
 from tests.support.waiting import until
@@ -347,6 +347,6 @@ def test_environment_sets_the_time_for_erasure_and_no_other_history(monkeypatch)
     """A retention in the environment may be meant for a server."""
     monkeypatch.setenv("KVORUM_MVCC__RETENTION_SECONDS", "3")
     monkeypatch.setenv("KVORUM_MVCC__ERASE_AFTER_SECONDS", "60")
-    mvcc = from_environment([])[1]
+    mvcc = _from_environment()[1]
 
     assert (mvcc.retention_seconds, mvcc.erase_after_seconds) == (300, 60)

@@ -53,15 +53,17 @@ def size(name: str, given: object) -> int:
     return number
 
 
-def seconds(name: str, given: object, *, least: float | None = None) -> float:
-    """Read ``60``, ``"2.5"``, ``"5m"`` or a timedelta. The result is an int if it is whole, and may be infinite."""
-    if isinstance(given, str) and (duration_s := parse_duration(given)) is not None:
-        given = duration_s
+def seconds(name: str, given: object) -> float:
+    """Read ``"5m"``, or what `plain_seconds` reads."""
+    duration_s = parse_duration(given) if isinstance(given, str) else None
+    return plain_seconds(name, given if duration_s is None else duration_s)
+
+
+def plain_seconds(name: str, given: object) -> float:
+    """Read ``60``, ``"2.5"`` or a timedelta. The result is an int if the number is whole, and may be infinite."""
     number = given.total_seconds() if isinstance(given, timedelta) else _number(given)
     if math.isnan(number):
         raise _refusal(name, "a number of seconds", given)
-    if least is not None and number < least:
-        raise _refusal(name, f"at least {least:g} seconds", given)
     is_whole = math.isfinite(number) and number == int(number)
     return int(number) if is_whole else number
 

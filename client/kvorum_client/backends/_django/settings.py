@@ -16,7 +16,7 @@ from kvorum_client.backends._base.settings import (
     flag,
     is_unset,
     means_none,
-    seconds,
+    plain_seconds,
     warn_once,
     whole_number,
 )
@@ -121,13 +121,13 @@ def _max_entries(given: Any) -> int | None:
 
 
 def timeout_of(params: Mapping[str, Any]) -> float | None:
-    """The default timeout; None is no timeout."""
+    """The default timeout; None is no timeout. As in Django, a time with a unit counts as the default."""
     given = params.get("timeout", params.get("TIMEOUT", _DEFAULT_TIMEOUT_S))
     if means_none(given):
         return None
     if is_unset(given):
         return _DEFAULT_TIMEOUT_S
-    return _read_or_warn(seconds, "TIMEOUT", given, _DEFAULT_TIMEOUT_S)
+    return _read_or_warn(plain_seconds, "TIMEOUT", given, _DEFAULT_TIMEOUT_S)
 
 
 def version_of(params: Mapping[str, Any]) -> Any:

@@ -8,7 +8,6 @@ from kvorum.cli.commands import app
 from kvorum.cli.job_options import read_expiry
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.errors import StartupError
-from kvorum.embedded._environment import from_environment
 from kvorum_client.backends._base.settings import seconds, warn_once
 from kvorum_client.backends._flask_settings import limits_of
 from kvorum_client.backends._messages.settings import bytes_per_minute_of
@@ -57,7 +56,7 @@ def test_doubtful_size_is_refused(load, text):
 def test_time_is_the_same_everywhere(load, parse, text, time_s):
     """In a node, a back end, a worker and the options of commands."""
     assert load(KVORUM_MVCC__RETENTION_SECONDS=text)[0].mvcc.retention_seconds == time_s
-    assert seconds("TIMEOUT", text) == WorkerSettings(grace=text).grace == read_expiry(text) == time_s
+    assert seconds("expiry", text) == WorkerSettings(grace=text).grace == read_expiry(text) == time_s
     assert time_s in parse("set", "key", "value", "--ttl", text).values()
 
 
@@ -69,9 +68,7 @@ def test_option_keeps_its_bounds(parse, text, why):
 
 
 def test_value_is_converted_to_the_unit_of_its_key(load):
-    """A number keeps that unit, and no time is rounded."""
-    rocksdb = load('[rocksdb]\nblock_cache_size_mb = "1Gi"\nwrite_buffer_size_mb = 32')[0].rocksdb
-    assert (rocksdb.block_cache_size_mb, rocksdb.write_buffer_size_mb) == (1024, 32)
+    """No time is rounded."""
     assert load(KVORUM_LIMITS__REQUEST_TIMEOUT_MS="1.1s")[0].limits.request_timeout_ms == 1100
     with pytest.raises(StartupError, match="whole number"):
         load(KVORUM_MVCC__RETENTION_SECONDS="1500ms")
@@ -86,6 +83,7 @@ def test_value_is_converted_to_the_unit_of_its_key(load):
         ("[quota]\nsoft_limit_bytes = 2048", "only 2048 bytes"),
         ("[limits]\nrequest_timeout_ms = 30", 'did you mean "30s"?'),
         ("[cache]\npolicy = 1", "unknown key policy in [cache]"),
+        ('[rocksdb]\nblock_cache_size_mb = "4Gi"', "the default stays"),
         ("cache = 5", "outside of every section"),
     ],
 )
@@ -108,19 +106,10 @@ def test_tiny_budget_of_a_cache_is_logged(caplog):
     assert "did you mean '256Mi'" in caplog.text
 
 
-def test_file_database_obeys_the_limit_of_the_cache(tmp_path, monkeypatch):
-    """A value above the limit is dropped."""
-    monkeypatch.setenv("KVORUM_CACHE__MAX_BYTES", "64Ki")
+def test_file_database_names_the_variables_that_it_ignores(tmp_path, monkeypatch, capsys):
+    """They may be meant for a server."""
+    monkeypatch.setenv("KVORUM_CACHE__MAX_BYTES", "65536")
+    monkeypatch.setenv("KVORUM_QUOTA__SOFT_LIMIT_BYTES", "much")
     with kvorum.connect(f"file:{tmp_path}/data") as db:
-        cache = Cache(db, in_memory=True)
-        assert (cache.set("small", bytes(100)), cache.set("large", bytes(100_000))) == (True, False)
-
-
-@pytest.mark.parametrize("variable", ["CACHE__MAX_BYTES=0", "CACHE__MAX_BYTES=much", "QUOTA__SOFT_LIMIT_BYTES=1G"])
-def test_file_database_names_the_variable_that_it_ignores(monkeypatch, variable):
-    """The program goes on with the default."""
-    name, value = f"KVORUM_{variable}".split("=")
-    monkeypatch.setenv(name, value)
-    warnings = []
-    assert from_environment(warnings)[2].max_bytes == 128 << 20
-    assert name in warnings[0]
+        assert Cache(db, in_memory=True).set("large", bytes(100_000))
+    assert "ignore KVORUM_CACHE__MAX_BYTES, KVORUM_QUOTA__SOFT_LIMIT_BYTES" in capsys.readouterr().err
