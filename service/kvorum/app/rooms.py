@@ -63,7 +63,7 @@ def connect_rooms(
         randomness=dependencies.randomness,
         logger=dependencies.logger,
     )
-    witnesses = Witnesses(consensus, cluster.peers.promises.doubted)
+    witnesses = Witnesses(consensus, cluster.peers.trusted)
     cache = CacheService(
         consensus,
         replace(dependencies, wall_ms=unpatched_ms or dependencies.wall_ms),

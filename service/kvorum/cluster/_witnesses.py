@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Container, Mapping
+    from collections.abc import Mapping
 
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.cluster import Configuration
@@ -30,7 +30,7 @@ def are_a_quorum(
     term: Term,
     members: Configuration,
     links: Mapping[NodeId, Greeting],
-    doubted: Container[NodeId],
+    trusted: Mapping[NodeId, int | None],
 ) -> bool:
     """Whether the leader and these witnesses are a majority of the voters. Each counts as its heartbeats would."""
     count = 0
@@ -40,20 +40,20 @@ def are_a_quorum(
         if member.node_id == leader:
             count += 1
         elif (link := links.get(member.node_id)) is not None and _MARK % (link.process, term) in marks:
-            count += link.incarnation == member.incarnation and member.node_id not in doubted
+            count += link.incarnation == member.incarnation and trusted.get(member.node_id) == link.process
     return count >= members.quorum
 
 
 class Witnesses:
     """See the module text."""
 
-    def __init__(self, consensus: Consensus, doubted: Container[NodeId]) -> None:
-        """``doubted`` are the peers that run on an older copy of their volume."""
+    def __init__(self, consensus: Consensus, trusted: Mapping[NodeId, int | None]) -> None:
+        """``trusted`` are the processes of peers that have shown that their volume is no older copy."""
         self._standing = consensus.standing
         self._process = consensus.nonce
         self._links = consensus.contacts.greetings
         self._is_current = consensus.timekeeper.is_current
-        self._doubted = doubted
+        self._trusted = trusted
 
     def own_mark(self) -> bytes:
         """Empty if this node can be no witness."""
@@ -72,5 +72,5 @@ class Witnesses:
         # Safety: a follower may have applied and acknowledged a commit before the leader shows it.
         shows_all = self._is_current(now) and standing.applied_index >= machine.commit_index
         return shows_all and are_a_quorum(
-            marks, standing.node_id, machine.term, machine.configuration, self._links, self._doubted
+            marks, standing.node_id, machine.term, machine.configuration, self._links, self._trusted
         )

@@ -76,6 +76,8 @@ class Peers:
         self._clusters: dict[NodeId, bytes | None] = {}
         """The cluster whose log each peer keeps, as it said last; None for an earlier release, which says it late."""
         self.promises = Promises(consensus, logger)
+        self.trusted: dict[NodeId, int | None] = {}
+        """The process of each peer that has shown that it holds what its data directory has promised."""
         self.told: frames.Members | None = None
         """The newest committed configuration that a peer has reported and that is not in this node's log yet."""
         self._hosts = Configuration(())
@@ -274,10 +276,14 @@ class Peers:
         elif members.index > max(self._committed, self.told.index if self.told else 0):
             self.told = members
 
+    def _position_received(self, peer: NodeId, incarnation: Incarnation, payload: bytes) -> None:
+        self.promises.received(peer, incarnation, payload)
+        self.trusted[peer] = None if peer in self.promises.doubted else self._processes.get(peer)
+
     _OWN: Final = {
         frames.REPORT: _report_received,
         frames.MEMBERS: _members_received,
-        frames.POSITION: lambda self, *said: self.promises.received(*said),
+        frames.POSITION: _position_received,
     }
 
     def serve_stream(self, peer: NodeId, incarnation: Incarnation, request: bytes) -> AsyncIterator[bytes]:
@@ -317,6 +323,8 @@ class Peers:
 
     def _look_at_committed(self, index: Index, configuration: Configuration, now: float) -> None:
         """Act on a newly committed configuration."""
+        if self._standing.doubted:
+            self._end_doubt(configuration)
         if index == self._committed:
             return
         for member in self._members.members if self._committed >= 0 else ():
@@ -326,10 +334,13 @@ class Peers:
         self._committed, self._members = index, configuration
         if self.told is not None and self.told.index <= index:
             self.told = None
-        seat = configuration.member(self._standing.node_id)
-        if seat is not None and not seat.voter:
-            self._consensus.entrance.doubt(False)
         self.tell_all()
+
+    def _end_doubt(self, committed: Configuration) -> None:
+        """Safety: an old copy may itself name this node a learner, so that alone proves nothing."""
+        seat = committed.member(self._standing.node_id)
+        if seat is not None and not seat.voter and self.promises.are_kept:
+            self._consensus.entrance.doubt(False)
 
     def _dial(self, now: float) -> None:
         """Keep links to the current members, and to those that were just removed or may soon be added."""
