@@ -12,6 +12,7 @@ from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
+from kvorum_sim.witnesses import story as witness_story
 from kvorum_sim.world import World
 
 if TYPE_CHECKING:
@@ -50,7 +51,16 @@ def main(arguments: list[str]) -> None:
     parser.add_argument(
         "--kind",
         action="append",
-        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS, *sick_nodes.KINDS, *cache_story.KINDS)),
+        choices=sorted(
+            (
+                *births.KINDS,
+                *nemesis.ALL_KINDS,
+                *story.KINDS,
+                *sick_nodes.KINDS,
+                *cache_story.KINDS,
+                *witness_story.KINDS,
+            )
+        ),
         help="instead of the seed's own mix",
     )
     parser.add_argument("--edge", action=argparse.BooleanOptionalAction, help="whether clients use kvorum_client")

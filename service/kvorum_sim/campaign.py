@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cores.world import MACHINES
-from kvorum_sim.probes import FREQUENT, OF_CACHE, PROBES, missing
+from kvorum_sim.probes import FREQUENT, OF_CACHE, OF_WITNESSES, PROBES, missing
 from kvorum_sim.scenario import Verdict, examine, is_seed_of_sick_nodes, totals
 
 if TYPE_CHECKING:
@@ -119,8 +119,8 @@ class Campaign:
         if histories["inconclusive"] > self.spare:
             found.append(f"{histories['inconclusive']} histories were inconclusive")
         if self.counted >= SEEDS:
-            of_all_histories = PROBES if self.counted >= PROBES_FROM else FREQUENT
-            wanted = OF_CACHE if self.cache else of_all_histories
+            of_all_histories = PROBES if self.counted >= PROBES_FROM else FREQUENT + OF_WITNESSES
+            wanted = OF_CACHE + OF_WITNESSES if self.cache else of_all_histories
             found += [f"never reached: {probe}" for probe in missing(totals(self.verdicts)["probes"], wanted)]
         return found
 
@@ -154,7 +154,7 @@ class Campaign:
         for problem in self.problems():
             _say(f"PROBLEM: {problem}")
         histories, outcomes = sums["histories"], sums["outcomes"]
-        unreached = missing(sums["probes"], OF_CACHE if self.cache else PROBES)
+        unreached = missing(sums["probes"], OF_CACHE + OF_WITNESSES if self.cache else PROBES)
         if unreached:
             _say("not reached: " + ", ".join(unreached))
         _say(
@@ -244,7 +244,7 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--algorithm", choices=sorted(MACHINES), default=DEFAULT, help="of all nodes")
-    parser.add_argument("--cache", action="store_true", help="play only histories of the memory cache")
+    parser.add_argument("--cache", action="store_true", help="play only histories of the memory cache and of witnesses")
     parser.add_argument("--json", type=Path, help="write the report here")
     taken = parser.parse_args(arguments)
     campaign = run(taken.seeds, taken.minutes, taken.first, taken.jobs, taken.algorithm, cache=taken.cache)

@@ -81,13 +81,29 @@ class _OfCache:
     CACHE_EPOCH_ENDED: Final = "cache: write named an epoch that its leader has forgotten"
     CACHE_DROPPED: Final = "cache: write dropped, because it may have been done"
     CACHE_QUICK_GET: Final = "cache: prepared get answered on a line"
-    CACHE_QUICK_SET: Final = "cache: prepared set answered on a line"
-    CACHE_LATE_SET: Final = "cache: prepared set without its reply in time"
+    CACHE_QUICK_SET: Final = "cache: prepared write answered on a line"
+    CACHE_LATE_SET: Final = "cache: prepared write without its reply in time"
     CACHE_ON_LINE: Final = "cache: other call of a blocking program answered on a line"
     CACHE_TOLD: Final = "cache: program learnt of another's write through the store"
 
 
-class Probe(_Frequent, _OfPrograms, _OfCache):
+class _OfWitnesses:
+    """Each is reached in most histories of `kvorum_sim.witnesses`."""
+
+    WITNESSED_GET: Final = "witnesses: get confirmed"
+    WITNESSED_MANY: Final = "witnesses: getMany confirmed"
+    WITNESSED_RANGE: Final = "witnesses: range confirmed"
+    WITNESSED_WRITE: Final = "witnesses: write of the cache confirmed"
+    WITNESSED_LATE: Final = "witnesses: confirmed call left to the loop"
+    WITNESSED_INTERRUPTED: Final = "witnesses: caller interrupted"
+    VOID_READ: Final = "witnesses: read void"
+    VOID_WRITE: Final = "witnesses: write of the cache void"
+    ROUND_SPARED: Final = "witnesses: leader answered without a round"
+    ROUND_KEPT: Final = "witnesses: node did not take the marks"
+    MARKS_AT_DEPOSED: Final = "witnesses: marks reached a deposed leader"
+
+
+class Probe(_Frequent, _OfPrograms, _OfCache, _OfWitnesses):
     """Names of all the states."""
 
     CONFIGURATION_ROLLED_BACK: Final = "uncommitted configuration rolled back"
@@ -116,6 +132,7 @@ PROBES: Final = _names(Probe)
 FREQUENT: Final = _names(_Frequent)
 OF_PROGRAMS: Final = _names(_OfPrograms)
 OF_CACHE: Final = _names(_OfCache)
+OF_WITNESSES: Final = _names(_OfWitnesses)
 
 
 def missing(reached: Mapping[str, int], wanted: tuple[str, ...] = PROBES) -> list[str]:

@@ -30,6 +30,7 @@ from kvorum_sim.probes import Probe
 from kvorum_sim.process import Bounds
 from kvorum_sim.programs import story
 from kvorum_sim.restarts import heal, is_upgraded, upgrade
+from kvorum_sim.witnesses import story as witness_story
 from kvorum_sim.workload import CLIENTS, SHARED_KEYS, Workload, counter
 from kvorum_sim.world import World
 
@@ -52,8 +53,8 @@ PROGRAMS_EVERY: Final = 6
 """One seed in this many runs programs with locks, leases and watches."""
 SICK_EVERY: Final = 12
 """One seed in this many has sick nodes, and checks how long they hold clients up."""
-CACHE_EVERY: Final = 24
-"""One seed in this many runs programs that use the memory cache."""
+CACHE_EVERY: Final = 12
+"""One seed in this many runs programs that use the memory cache. Every second of them is about witnesses."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +76,7 @@ class Scenario:
     programs: bool = False
     """Whether the clients are those of `kvorum_sim.programs`."""
     cache: bool = False
-    """Whether they are those of `kvorum_sim.cache`."""
+    """Whether they are those of `kvorum_sim.cache` or `kvorum_sim.witnesses`."""
 
     @classmethod
     def drawn(
@@ -128,10 +129,13 @@ class Scenario:
     @classmethod
     def _of_cache(cls, seed: int, kinds: tuple[str, ...] | None, algorithm: str, *, short: bool) -> Scenario:
         chosen = tuple(kind for kind in kinds or () if kind != cache_story.ANY)
+        drawn_kinds = witness_story.drawn_kinds if seed // CACHE_EVERY % 2 else cache_story.drawn_kinds
+        kinds = chosen or drawn_kinds(seed)
+        nodes = random.Random(f"scenario {seed}").choice((3, 3, 3, 5))
         return cls(
             seed,
-            nodes=random.Random(f"scenario {seed}").choice((3, 3, 3, 5)),
-            kinds=chosen or cache_story.drawn_kinds(seed),
+            nodes=max(nodes, witness_story.voters_min(kinds)),
+            kinds=kinds,
             faults=1 if short else cache_story.ROUNDS,
             gap_s=cache_story.GAP_S,
             pause_s=PAUSE_S,
@@ -141,10 +145,15 @@ class Scenario:
         )
 
     @property
+    def witnesses(self) -> bool:
+        """Whether it is a history of `kvorum_sim.witnesses`."""
+        return any(kind in witness_story.KINDS for kind in self.kinds)
+
+    @property
     def composition(self) -> str:
         """The kinds of fault, for reports."""
         if self.cache:
-            return "cache: " + " + ".join(self.kinds)
+            return ("witnesses: " if self.witnesses else "cache: ") + " + ".join(self.kinds)
         clients = "programs: " if self.programs else "edge: " if self.edge else ""
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
@@ -183,8 +192,9 @@ def _has_programs(seed: int, kinds: tuple[str, ...] | None) -> bool:
 
 
 def _has_cache(seed: int, kinds: tuple[str, ...] | None) -> bool:
-    """By the seed's number, or for chosen kinds if one of them is a fault of the memory cache."""
-    return seed % CACHE_EVERY == 4 if kinds is None else any(kind in cache_story.KINDS for kind in kinds)
+    """By the seed's number, or for chosen kinds if one of them is a fault of the memory cache or of witnesses."""
+    own = (*cache_story.KINDS, *witness_story.KINDS)
+    return seed % CACHE_EVERY == 4 if kinds is None else any(kind in own for kind in kinds)
 
 
 def _faults_of_programs(seed: int) -> tuple[str, ...]:
@@ -306,6 +316,8 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
+        if scenario.witnesses:
+            return world, world.run(witness_story.Story(world, scenario.kinds, scenario.faults).play())
         if scenario.cache:
             return world, world.run(cache_story.Story(world, scenario.kinds, scenario.faults).play())
         if scenario.programs:

@@ -48,9 +48,10 @@ _WEIGHTS: Final = {
     "tell": 1,
     "ask": 1,
 }
-_VALUES: Final = b"values"
-_REQUESTS: Final = Requests(_VALUES, None, None)
-_DEFECTS: Final = (InvalidRequestError, NotOfferedError, ProtocolViolationError)
+_VALUES: Final = Requests(b"values", None, None)
+_NUMBERS: Final = Requests(b"numbers", None, None)
+"""This cache is never cleared."""
+DEFECTS: Final = (InvalidRequestError, NotOfferedError, ProtocolViolationError)
 
 
 class Record:
@@ -124,7 +125,7 @@ class Program:
     async def _make(self, call: Call) -> None:
         try:
             call.result = await (self._read(call) if call.kind in READS else self._write(call))
-        except _DEFECTS as problem:
+        except DEFECTS as problem:
             self._world.violated(f"{call} is refused: {problem!r}")
         except KvorumError as problem:
             self._world.refusals[problem.code or type(problem).__name__, str(problem)] += 1
@@ -140,36 +141,28 @@ class Program:
         self._world.remark(str(call))
 
     async def _read(self, call: Call) -> int | None:
-        fields: dict[str, object] = {"cache": _VALUES, "keys": [call.key]}
-        found: tuple[Any, ...] = ()
+        keys = [call.key]
+        if self._chance.random() < 0.2:  # a node reads several keys in a later turn
+            keys.append(b"never written")
+        fields: dict[str, object] = {"cache": _VALUES.fields["cache"], "keys": keys}
+        found = None
         if call.kind == "strict read":
             fields["consistency"] = Consistency.READ_INDEX
-        if self._chance.random() < 0.2:  # a node reads several keys in a later turn
-            fields["keys"] = [call.key, b"never written"]
-        elif self._host is not None and call.kind == "plain read":
-            found = await in_thread(lambda: self._cache.try_get(_REQUESTS, [call.key]))
+        elif self._host is not None:
+            found = await in_thread(lambda: self._cache.try_get(_VALUES, keys))
         value = found[0] if found else (await self._run(self._cache.read("cacheGet", fields))).results[0].value
         return None if value is None else int(value)
 
     async def _write(self, call: Call) -> int | None:
-        value, host = b"%d" % call.number, self._host
-        if host is not None and call.kind == "SET":
-            counts = await in_thread(
-                lambda: self._cache.try_write(_REQUESTS, Change("SET", [call.key], [value], None, 0), host.run)
-            )
-            if counts:
-                dropped = len(counts.dropped or ())
-                call.is_dropped = bool(dropped)
-                return 1 - dropped
-        is_never_cleared = call.key.startswith((b"counter", b"lock"))
-        fields: dict[str, object] = {
-            "cache": b"numbers" if is_never_cleared else _VALUES,
-            "type": call.kind,
-            "keys": [] if call.kind == "CLEAR" else [call.key],
-            "values": [value] if call.kind in ("SET", "ADD") else [],
-            "delta": call.delta,
-        }
-        reply = await self._run(self._cache.write(fields))
+        requests = _NUMBERS if call.key.startswith((b"counter", b"lock")) else _VALUES
+        keys = [] if call.kind == "CLEAR" else [call.key]
+        values = [b"%d" % call.number] if call.kind in ("SET", "ADD") else []
+        change = Change(call.kind, keys, values, None, call.delta)
+        host, reply = self._host, None
+        if host is not None and call.kind != "CLEAR":
+            reply = await in_thread(lambda: self._cache.try_write(requests, change, host.run))
+        if reply is None:
+            reply = await self._run(self._cache.write(requests.fields | change._asdict()))
         call.is_dropped = bool(reply.dropped)
         result: int | None = reply.number if call.delta else reply.changed
         return result

@@ -26,6 +26,7 @@ from kvorum_sim.seeded_bugs import (
     versions,
     votes,
     watches,
+    witnesses,
 )
 
 if TYPE_CHECKING:
@@ -53,6 +54,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *tasks.BUGS,
     *tasks.MODEL_BUGS,
     *cache.BUGS,
+    *witnesses.BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

@@ -88,12 +88,7 @@ BUGS: Final = (
         "cache: set with a late reply is begun anew",
         0,
         "A blocking caller gives a prepared set up, and repeats it under a new identity.",
-        (
-            Edit(
-                f"{_CALLS}._finish_set",
-                (("run(self._in_the_epoch(fields, epoch, sent), None)", "None"), ("return 0, 0", "return ()")),
-            ),
-        ),
+        (Edit(f"{_CALLS}.try_write", (("return run(", "return None and run("),)),),
         kinds=("late reply",),
     ),
     Bug(

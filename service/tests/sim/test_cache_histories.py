@@ -6,7 +6,7 @@ import pytest
 
 from kvorum_sim.cache import story
 from kvorum_sim.campaign import SEEDS, Campaign
-from kvorum_sim.probes import OF_CACHE, missing
+from kvorum_sim.probes import OF_CACHE, OF_WITNESSES, missing
 from kvorum_sim.scenario import CACHE_EVERY, Scenario, Verdict, examine, totals
 from kvorum_sim.seeded_bugs.cache import BUGS
 
@@ -84,7 +84,7 @@ def test_cache_history_without_its_hard_situation_does_not_count(monkeypatch):
 
 def test_share_of_seeds_with_the_cache():
     """A campaign plays them without being asked to, and in time every kind of episode."""
-    drawn = [each for each in map(Scenario.drawn, range(10 * CACHE_EVERY)) if each.cache]
+    drawn = [each for each in map(Scenario.drawn, range(20 * CACHE_EVERY)) if each.cache and not each.witnesses]
 
     assert len(drawn) == 10
     assert {kind for each in drawn for kind in each.kinds} >= set(story.EPISODES)
@@ -92,9 +92,9 @@ def test_share_of_seeds_with_the_cache():
 
 @pytest.mark.parametrize("unreached", [(), OF_CACHE[:1]])
 def test_campaign_of_the_cache_must_reach_its_situations(unreached):
-    """It needs all probes of the cache, and no others."""
+    """It needs all probes of the cache and of witnesses, and no others."""
     campaign = Campaign(SEEDS, cache=True)
-    probes = {probe: 1 for probe in OF_CACHE if probe not in unreached}
+    probes = {probe: 1 for probe in OF_CACHE + OF_WITNESSES if probe not in unreached}
     campaign.verdicts = [Verdict(seed, "cache", 3, probes=probes) for seed in range(SEEDS)]
 
     assert campaign.problems() == [f"never reached: {probe}" for probe in unreached]

@@ -14,7 +14,7 @@ from kvorum_sim import nemesis, sick_nodes
 from kvorum_sim.campaign import INCONCLUSIVE_FREE, PROBES_FROM, SEEDS, Campaign, chosen_seeds
 from kvorum_sim.disk import LogDisk, Shadow
 from kvorum_sim.filesystem import SimulatedFiles
-from kvorum_sim.probes import FREQUENT, PROBES
+from kvorum_sim.probes import FREQUENT, OF_WITNESSES, PROBES
 from kvorum_sim.process import _WatchedExecutor
 from kvorum_sim.scenario import DECIDED_MIN, Scenario, Verdict, examine
 
@@ -184,9 +184,10 @@ def test_campaign_run_with_failures_is_no_proof() -> None:
     ("histories", "reached", "passes"),
     [
         (SEEDS - 1, (), True),
-        (SEEDS, FREQUENT[1:], False),
-        (SEEDS, FREQUENT, True),
-        (PROBES_FROM, FREQUENT, False),
+        (SEEDS, FREQUENT[1:] + OF_WITNESSES, False),
+        (SEEDS, FREQUENT, False),
+        (SEEDS, FREQUENT + OF_WITNESSES, True),
+        (PROBES_FROM, FREQUENT + OF_WITNESSES, False),
         (PROBES_FROM, PROBES, True),
     ],
 )

@@ -54,6 +54,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "service/kvorum_sim/cache/episodes.py",
         "service/kvorum_sim/cache/programs.py",
         "service/kvorum_sim/cache/story.py",
+        "service/kvorum_sim/witnesses/episodes.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",
