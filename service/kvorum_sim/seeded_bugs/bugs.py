@@ -55,6 +55,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *tasks.MODEL_BUGS,
     *cache.BUGS,
     *witnesses.BUGS,
+    *witnesses.VOTE_BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

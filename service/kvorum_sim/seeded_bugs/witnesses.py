@@ -1,6 +1,8 @@
 """
 Bugs in the rule of witnesses. With each of them, a caller of `kvorum_sim.witnesses` gets an old value.
 
+Both the leader and the follower guard against a copied volume. Either guard is enough, so those bugs remove both.
+
 The limit to sets and deletes has no bug here. Without that limit, an add or an increment could see an unacknowledged
 write of a deposed leader. That breaks no promise, because both are atomic only within one leadership.
 """
@@ -19,6 +21,7 @@ _CALLER: Final = "kvorum_client._calls.direct:DirectCaller"
 
 _NAMED: Final = "_MARK % (link.process, term) in marks"
 _DISMISSAL: Final = "line.loop.call_soon_threadsafe(witnesses.dismiss, question)"
+_COPY_ENDS_DOUBT: Final = edit("cluster.peers:Peers._end_doubt", (" and self.promises.are_kept", ""))
 
 BUGS: Final = (
     Bug(
@@ -57,18 +60,21 @@ BUGS: Final = (
         kinds=("replaced witness",),
     ),
     Bug(
-        "witnesses: doubted follower gives a mark",
+        "witnesses: neither side heeds a doubt",
         89,
-        "A follower is a witness although it knows that it runs on an older copy.",
-        (edit("cluster._witnesses:Witnesses.own_mark", (" or standing.doubted", "")),),
-        kinds=("unheard copy",),
+        "A follower on an older copy gives a mark, and the leader counts it although it knows of the copy.",
+        (
+            edit("cluster._witnesses:Witnesses.own_mark", (" or standing.doubted", "")),
+            edit("cluster.peers:Peers._position_received", ("peer in self.promises.doubted", "False")),
+        ),
+        kinds=("copied witness",),
     ),
     Bug(
-        "witnesses: leader counts a doubted follower",
-        89,
-        "A witness counts although the leader knows that it runs on an older copy.",
-        (edit(_QUORUM, (" and member.node_id not in doubted", "")),),
-        kinds=("copy of a learner",),
+        "witnesses: unheard copy counts",
+        0,
+        "A learner's copy ends its own doubt, and the leader trusts it for what an earlier process has shown.",
+        (_COPY_ENDS_DOUBT, edit(_QUORUM, ("== link.process", "is not None"))),
+        kinds=("unheard copy of a learner",),
     ),
     Bug(
         "witnesses: quorum lacks a vote",
@@ -173,5 +179,16 @@ BUGS: Final = (
             ),
         ),
         kinds=("void write",),
+    ),
+)
+
+VOTE_BUGS: Final = (
+    Bug(
+        "learner's copy ends its own doubt",
+        0,
+        "A voter on a copy from its time as a learner elects a node that lacks acknowledged writes.",
+        (_COPY_ENDS_DOUBT,),
+        tests=("sim/test_restored_disks.py",),
+        reason="random histories have no other fault while a copy catches up",
     ),
 )

@@ -92,6 +92,7 @@ async def _copied_witness(stage: Stage, *, is_heard: bool = True) -> None:
     await store(stage.record, stage.leader, stage.key)
     await asyncio.sleep(REPORTED_S)
     await _return_to_the_deposed(stage, lambda: world.restore(witness, copy), is_heard=is_heard)
+    await _read_after_heartbeats(stage)
 
 
 async def _copied_learner(stage: Stage, *, is_heard: bool = True) -> None:
@@ -119,7 +120,11 @@ async def _replaced_witness(stage: Stage) -> None:
         world.restore(witness, copy)
         world.disk(witness).incarnation = former
 
-    await _return_to_the_deposed(stage, mount_former_disk, is_heard=False)
+    await _return_to_the_deposed(stage, mount_former_disk)
+    trusted = stage.process(stage.leader).cluster.peers.trusted
+    await stage.until(lambda: trusted.get(witness) == stage.process(witness).consensus.nonce)
+    stage.cut([witness], [stage.leader])  # or it would verify that it was replaced, and fall silent
+    await _read_after_heartbeats(stage)
     world.crash(witness, power=True)
     world.wipe(witness)
 
@@ -127,6 +132,7 @@ async def _replaced_witness(stage: Stage) -> None:
 async def _restarted_witness(stage: Stage) -> None:
     """A witness elects the heir, and restarts."""
     await _return_to_the_deposed(stage, lambda: None, is_heard=False)
+    await _read_after_heartbeats(stage)
 
 
 async def _return_to_the_deposed(stage: Stage, change_disk: Callable[[], object], *, is_heard: bool = True) -> None:
@@ -144,6 +150,9 @@ async def _return_to_the_deposed(stage: Stage, change_disk: Callable[[], object]
         stage.faults.enter_context(patch.object(world.network, "rejected", {(witness, stage.leader)}))
         await stage.until(lambda: witness in greetings and greetings[witness].process == returned.consensus.nonce)
         stage.cut([witness], [stage.leader])
+
+
+async def _read_after_heartbeats(stage: Stage) -> None:
     await asyncio.sleep(2 * HEARTBEAT_S)
     await stage.read(await stage.readers(stage.witnesses))
 

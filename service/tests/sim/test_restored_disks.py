@@ -108,3 +108,74 @@ def test_only_voter_of_an_older_copy_does_not_lead_beside_those_who_joined_since
         await held(world, 0, wanted)
 
     world.run(story())
+
+
+async def copy_of_a_learner(world, node_id):
+    """Give a node a new disk, and copy that before the node votes. The node stays down."""
+    world.crash(node_id, power=True)
+    world.wipe(node_id)
+    standing = world.start(node_id).consensus.standing
+    await world.until(
+        lambda: standing.membership == "learner" and standing.applied_index, within_s=20, what="a learner's snapshot"
+    )
+    world.crash(node_id, power=True)
+    return world.disk(node_id).copy()
+
+
+async def restore_until_doubted(world, node_id, copy):
+    """Restart a node on a copy, and wait until a peer has told it so."""
+    world.crash(node_id, power=True)
+    world.restore(node_id, copy)
+    world.start(node_id)
+    await world.until(lambda: world.probes[Probe.COPY_DOUBTED], within_s=5, what="the node to hear of its promise")
+
+
+@pytest.mark.xfail(strict=True, reason="the leader does not send again what a learner has acknowledged")
+def test_learner_on_an_older_copy_of_its_disk_is_promoted(monkeypatch):
+    """Its doubt ends although no change of the members makes it a learner."""
+    world = World(0)
+
+    async def story():
+        await settled(world)
+        leader = world.leader()
+        learner = next(node_id for node_id in world.node_ids if node_id != leader.node_id)
+        copy = await copy_of_a_learner(world, learner)
+        with monkeypatch.context() as no_promotion:
+            no_promotion.setattr("kvorum.cluster.seats._step", lambda *_: None)
+            world.start(learner)
+            wanted = await written(world, leader.node_id, 5, b"a")
+            await asyncio.sleep(2)
+            await restore_until_doubted(world, learner, copy)
+        assert learner not in world.members().voters
+        await world.until(world.converged, within_s=20, what="the learner to vote")
+        await held(world, learner, wanted)
+
+    world.run(story())
+
+
+@pytest.mark.parametrize(
+    "restarts", [False, pytest.param(True, marks=pytest.mark.xfail(strict=True, reason="a restart ends the doubt"))]
+)
+def test_voter_on_a_copy_from_its_time_as_a_learner_elects_nobody_who_lacks_its_writes(restarts):
+    """The copy's own list of members does not end the doubt."""
+    world = World(0)
+
+    async def story():
+        await settled(world)
+        leader = world.leader().node_id
+        restored, apart = (node_id for node_id in world.node_ids if node_id != leader)
+        copy = await copy_of_a_learner(world, restored)
+        world.start(restored)
+        await world.until(world.converged, within_s=20, what="the learner to vote")
+        world.crash(apart, power=True)
+        await written(world, leader, 5, b"a")
+        await restore_until_doubted(world, restored, copy)
+        world.crash(leader)
+        if restarts:
+            world.crash(restored, power=True)
+            world.start(restored)
+        world.start(apart)
+        await asyncio.sleep(5)
+        assert world.leader() is None
+
+    world.run(story())
