@@ -27,6 +27,12 @@ if TYPE_CHECKING:
 ROUNDS_BEFORE_DIAL: Final = 32
 """A program looks for witnesses after it has waited for so many rounds. Fewer would not pay for a connection."""
 
+CROWDED: Final = 12
+"""If calls take so many times as long as the fastest, they mostly wait in queues. Then shared rounds cost less."""
+
+FASTEST_FADES: Final = 1.001
+"""With each call. The way to the leader may have become longer."""
+
 _METHOD: Final = Method("witness")
 _QUESTION: Final = message(CALL, b"witness")
 _NO_FIELDS: Final = field(STRUCT, 1) + END
@@ -47,13 +53,16 @@ class Witnesses:
         self.selector: selectors.BaseSelector | None = None
         self.credit_s = times.WITNESS_S
         """How long a caller may still wait for witnesses. So a slow one costs no more time than it has saved."""
+        self._usual_s = 0.0
+        self._fastest_s = math.inf
+        self._is_crowded = False
         self._rounds = 0
         self._sought_at = -math.inf
 
     def round_for(self, leader: NodePool, now: float) -> Round | None:
         """Take the lines for a call that has begun; None if the leader has to make the round."""
         quorum = self.nodes.quorum
-        if quorum is None or quorum.leader is not leader:
+        if self._is_crowded or quorum is None or quorum.leader is not leader:
             return None
         questions: list[tuple[NodePool, bytes, Line, int]] = []
         for pool, mark in quorum.witnesses:
@@ -65,8 +74,17 @@ class Witnesses:
             questions.append((pool, mark, line, line.connection.next_sequence()))
         return Round(self, quorum.marks, questions, now)
 
+    def note(self, took_s: float) -> None:
+        """The leader has answered a call after this time."""
+        self._usual_s += (took_s - self._usual_s) / times.LATENCY_CALLS
+        self._fastest_s = min(self._fastest_s * FASTEST_FADES, took_s)
+        self._is_crowded = self._usual_s > CROWDED * self._fastest_s > 0
+
     def missed(self, line: Line, now: float) -> None:
         """A call on this line was answered in time, but after the leader's round."""
+        self.note(monotonic() - now)
+        if self._is_crowded:
+            return
         self._rounds += 1
         gap_s = times.QUESTION_S if self.nodes.quorum is None else times.USUAL_REPLY_S
         if self._rounds >= ROUNDS_BEFORE_DIAL and now >= self._sought_at + gap_s:
@@ -116,6 +134,7 @@ class Round:
         """Wait for the answers, after the leader's reply: whether every witness has repeated its mark."""
         witnesses, now = self._witnesses, monotonic()
         saved_s = now - self._began  # about what the leader's round would have taken
+        witnesses.note(saved_s)
         until = now + min(witnesses.credit_s + saved_s, times.WITNESS_S)
         all_agree = True
         for pool, mark, line, sequence in self._questions:

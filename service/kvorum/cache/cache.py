@@ -69,7 +69,7 @@ class Cache:
 
     # --- reads ---
 
-    def get(self, keys: Sequence[bytes], now: float) -> Reply:
+    def get(self, keys: Sequence[bytes], now: float) -> list[bytes | None]:
         """The values of the first keys, as many as fit into a reply."""
         values: list[bytes | None] = []
         size = 0
@@ -83,7 +83,7 @@ class Cache:
                     break
                 self.hits += 1
             values.append(value)
-        return Reply(values)
+        return values
 
     def peek(self, keys: Sequence[bytes], now: float) -> Reply:
         """Which keys exist, and the time that each has left; 0 without a TTL."""

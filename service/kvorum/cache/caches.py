@@ -22,7 +22,7 @@ from kvorum.cache.table import Pool, Table
 from kvorum_idl.values import BEHIND_ALL
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
 
     from kvorum.cache.requests import Request
     from kvorum.core.errors import Refusal
@@ -71,16 +71,11 @@ class Caches:
         """What all entries count."""
         return self._pool.bytes
 
-    def get(self, name: bytes, key: bytes, now: float) -> bytes | None:
-        """The value of one key, as `read` would give it."""
+    def get(self, name: bytes, keys: Sequence[bytes], now: float) -> list[bytes | None]:
+        """The values that `read` would give."""
         cache = self.by_name.get(name, self._nothing)
         cache.used_at = now
-        value = cache.table.use(key, now)
-        if value is None:
-            cache.misses += 1
-        else:
-            cache.hits += 1
-        return value
+        return cache.get(keys, now)
 
     def read(self, request: Request, now: float) -> Reply:
         """Do a request that only reads."""
@@ -91,7 +86,7 @@ class Caches:
             if self._is_embedded and request.kind != Kind.KEYS:
                 cache.delete_expired(request.keys, now)
         if request.kind == Kind.GET:
-            return cache.get(request.keys, now)
+            return Reply(cache.get(request.keys, now))
         if request.kind == Kind.PEEK:
             return cache.peek(request.keys, now)
         prefix, cursor = request.keys

@@ -38,7 +38,13 @@ HUGE_BYTES: Final = 256 * 1024
 """A write of this size takes milliseconds to receive."""
 
 PACED_S: Final = 1.0
-"""For so long after a large reply, reads of one key take turns too."""
+"""For so long after a large reply, reads of a few keys take turns too."""
+
+KEYS_AT_ONCE: Final = 8
+"""Work on so few keys needs no turn of its own."""
+
+_LONG: Final = (Kind.KEYS, Kind.CLEAR)
+"""The work of these does not depend on the request's keys."""
 
 _WITNESSED: Final = (Kind.SET, Kind.DELETE)
 """These do the same whatever the cache holds. A deposed leader may hold writes that nobody has acknowledged."""
@@ -121,15 +127,23 @@ class Leader:
 
     # --- requests ---
 
-    def get_at_once(self, name: bytes, key: bytes) -> Sequence[bytes | None] | None:
-        """The value for a plain read of one key, in a list; None if the read needs more than a look."""
+    def get_at_once(self, name: bytes, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
+        """The values for a plain read; None if the read needs more than a look."""
         standing, now = self._standing, self._clock()
         if not (standing.is_leader and standing.term == self._term and self._is_fresh(now)) or now < self._paced_until:
             return None
-        value = self.caches.get(name, key, self._wall_ms())
-        if value is not None and len(value) >= LARGE_BYTES:
-            self._paced_until = now + PACED_S
-        return (value,)
+        if len(keys) > KEYS_AT_ONCE:
+            return None
+        values = self.caches.get(name, keys, self._wall_ms())
+        self._pace_after(values)
+        return values
+
+    def _pace_after(self, values: Sequence[bytes | None]) -> None:
+        size = 0
+        for value in values:
+            size += len(value or b"")
+        if size >= LARGE_BYTES:
+            self._paced_until = self._clock() + PACED_S
 
     def _is_fresh(self, now: float) -> bool:
         return now - self._confirmed_at < STALE_S
@@ -144,11 +158,11 @@ class Leader:
             self._read(request, pending)
 
     def _run(self, steps: Iterator[None], request: Request) -> None:
-        """Begin work of one small value at once. All other work shares the time of long reads."""
+        """Begin work on a few small values at once. All other work shares the time of long reads."""
         job = _Job(steps, self._scheduler.add)
         if sum(map(len, request.values)) >= HUGE_BYTES:
             self._scheduler.add(job)  # if a reply left now, a follower's next value could arrive in this same turn
-        elif len(request.keys) == 1 and self._clock() >= self._paced_until:
+        elif request.kind not in _LONG and len(request.keys) <= KEYS_AT_ONCE and self._clock() >= self._paced_until:
             job.proceed()
         else:
             self._scheduler.begin(job)
@@ -165,8 +179,7 @@ class Leader:
 
     def _look_up(self, request: Request) -> Reply:
         reply = self.caches.read(request, self._wall_ms())
-        if reply.values and len(reply.values[0] or b"") >= LARGE_BYTES:
-            self._paced_until = self._clock() + PACED_S
+        self._pace_after(reply.values[:KEYS_AT_ONCE])
         return reply
 
     def _write(self, request: Request, pending: Pending, deadline: float, term: int) -> Iterator[None]:

@@ -24,6 +24,7 @@ from kvorum.thrift.admission import Flow
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
+from kvorum.thrift.routes import NAME_START
 from kvorum.thrift.rules import Order
 
 if TYPE_CHECKING:
@@ -86,6 +87,9 @@ TURN_CALLS_MAX: Final = 64
 
 FEW_BYTES: Final = 512
 """So little is parsed at once, as every renewal and probe is. More takes its turn in `Edge.parsing`."""
+
+FEW_KEYS: Final = 16
+"""A lone call with longer lists takes the general way, which counts their memory."""
 
 SCAN_STEPS: Final = 1000
 """Values scanned before others get a turn: a quarter of a millisecond."""
@@ -335,16 +339,43 @@ class Connection(asyncio.Protocol):
             self._pause()
             self._note_held()
         elif self._partial:
-            self._partial += data
-            self._scan_partial()
-            self._note_held()
-            scanner, size = self._scanner, len(self._partial)
-            if size and scanner is not None and max(size, scanner.need - size) > LARGE_BYTES:
-                self._wait_for_turn(len(data))
+            self._add_to_partial(data)
+        elif data[NAME_START] in self._routes.lone and self._take_lone_call(data):
+            return
         elif len(data) > FEW_BYTES:
             self._parse_in_turn(data)
         else:
             self._parse(data, 0)
+
+    def _add_to_partial(self, data: bytes) -> None:
+        self._partial += data
+        self._scan_partial()
+        self._note_held()
+        scanner, size = self._scanner, len(self._partial)
+        if size and scanner is not None and max(size, scanner.need - size) > LARGE_BYTES:
+            self._wait_for_turn(len(data))
+
+    def _take_lone_call(self, data: bytes) -> bool:
+        """Begin a small call that has nothing before or behind it, and so needs no turn. False for all other bytes."""
+        size, routes = len(data), self._routes
+        is_idle = self._has_form and not (self._calls or self._choked or self._busy)
+        if not is_idle or size > min(UNCOUNTED_BYTES_MAX, routes.message_bytes_max):
+            return False
+        read, method, call_type = routes.lone[data[NAME_START]]
+        decoded = read(data, 0, FEW_KEYS)
+        if decoded is None or decoded[0] != size:
+            return False
+        call = call_type(self, method, decoded[1], self.received, decoded[2])
+        method.started += 1
+        self._order = method.order
+        self.running += 1
+        call.begin()
+        if call.reply is None:
+            call.queued = True
+            self._calls.append(call)
+        else:
+            self._answer_now([call.reply], [method])
+        return True
 
     def _parse_in_turn(self, data: bytes) -> None:
         if self._busy or not self._has_form:

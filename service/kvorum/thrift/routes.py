@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from copy import copy
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kvorum.thrift.adapter import (  # noqa: F401
     batches,
@@ -29,12 +29,19 @@ if TYPE_CHECKING:
     from kvorum.thrift.protocol.fast import FastDecoder
     from kvorum.thrift.rules import Method
     from kvorum.thrift.settings import ThriftSettings
+    from kvorum_idl.readers import Reader
+
+LONE_METHODS: Final = ("cacheGet", "cacheWrite", "witness")
+"""Callers usually wait for each of these calls, and a node usually has the reply at hand."""
+
+NAME_START: Final = slice(7, 9)
+"""Of a message: the length of its method's name, and the first letter."""
 
 
 class Routes:
     """Where a message goes, by its name; made once per server."""
 
-    __slots__ = ("_items_max", "by_name", "fast", "message_bytes_max", "rules", "unknown")
+    __slots__ = ("_items_max", "by_name", "fast", "lone", "message_bytes_max", "rules", "unknown")
 
     def __init__(self, edge: Edge) -> None:
         methods = edge.methods | {edge.witness_method.name: edge.witness_method}
@@ -43,6 +50,10 @@ class Routes:
             len(name): (decoder, methods[name], CALL_TYPES[name]) for name, decoder in FAST_DECODERS.items()
         }
         assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length"
+        self.lone: dict[bytes, tuple[Reader, Method, type[Call]]] = {
+            bytes([len(name), ord(name[0])]): (request_reader(name), methods[name], CALL_TYPES[name])
+            for name in LONE_METHODS
+        }
         self.unknown = edge.unknown_method
         self.rules = {
             name.encode(): codec.list_rules(name, CALL_TYPES[name].list_limits(edge.settings)) for name in codec.METHODS
@@ -64,7 +75,7 @@ class Routes:
     def closed(self) -> Routes:
         """Routes of plain connections where only TLS is allowed: they lead to a refusal."""
         other = copy(self)
-        other.fast = {}
+        other.fast, other.lone = {}, {}
         other.by_name = {name: (method, PlainCall) for name, (method, _) in self.by_name.items()}
         return other
 

@@ -100,7 +100,7 @@ class CacheGetCall(CacheCall, method="cacheGet"):
     __slots__ = ()
 
     def start(self) -> None:
-        """A plain read of one key is the most frequent call of a site. The leader answers it without further steps."""
+        """A plain read of a few keys is the most frequent call of a site. The leader answers it at once."""
         name, keys, keys_only, now_ms, deadline_ms, consistency = self.request
         is_plain = not (keys_only or now_ms or consistency) and (deadline_ms is None or deadline_ms > 0)
         if not (is_plain and self._answer_at_once(name, keys)):
@@ -108,11 +108,11 @@ class CacheGetCall(CacheCall, method="cacheGet"):
 
     def _answer_at_once(self, name: bytes | None, keys: list[bytes] | None) -> bool:
         connection = self.connection
-        if name is None or type(keys) is not list or len(keys) != 1 or not connection.is_next(self):
+        if name is None or type(keys) is not list or not connection.is_next(self):
             return False
-        if len(name) > NAME_BYTES_MAX or len(keys[0]) > connection.edge.key_bytes_max:
+        if len(name) > NAME_BYTES_MAX or sum(map(len, keys)) > connection.edge.key_bytes_max:
             return False
-        values = connection.edge.cache.get_at_once(name, keys[0])
+        values = connection.edge.cache.get_at_once(name, keys)
         if values is not None:
             self.finish(cache_values_reply(self.seqid, values))
         return values is not None

@@ -66,8 +66,8 @@ class Cache(Protocol):
     """What the edge needs of `cache.service.CacheService`."""
 
     @property
-    def get_at_once(self) -> Callable[[bytes, bytes], Sequence[bytes | None] | None]:
-        """Given a cache's name and a key: the value for a plain read, in a list; None if that needs `ask`."""
+    def get_at_once(self) -> Callable[[bytes, Sequence[bytes]], Sequence[bytes | None] | None]:
+        """Given a cache's name and keys: the values for a plain read; None if that needs `ask`."""
         ...
 
     def ask(self, request: Request, pending: Pending, deadline: float) -> None:

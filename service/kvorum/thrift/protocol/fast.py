@@ -59,17 +59,8 @@ def _decode_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
     return _read_get(data, at)
 
 
-FEW_KEYS: Final = 16
-"""A cacheGet of more keys takes the general way, which counts the memory of its list."""
-_read_cache_get: Final = request_reader("cacheGet")
-
-
-def _decode_cache_get(data: bytes, at: int) -> tuple[int, bytes, Request] | None:
-    return _read_cache_get(data, at, FEW_KEYS)
-
-
-FAST_DECODERS: Final[dict[str, FastDecoder]] = {"get": _decode_get, "cacheGet": _decode_cache_get} | {
+FAST_DECODERS: Final[dict[str, FastDecoder]] = {"get": _decode_get} | {
     method: request_reader(method)
-    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "witness")
+    for method in ("setKey", "deleteKey", "getReadVersion", "snapshotGet", "renewLease", "watch", "cacheGet")
 }
 """Tried first. By method name; the names differ in length, so one byte of a message tells which to try."""

@@ -91,7 +91,7 @@ def test_short_lived_names_make_few_series_and_leave_some_to_other_sites(monkeyp
     subspaces = [pack((f"run{number}", "cache")) for number in range(10)]
     for name in [*prefixes, SHOP, *subspaces, SHOP]:
         fill(node, name, 1)
-        node.get(name, b"0", now=0)
+        node.get(name, [b"0"], now=0)
         seen.update(labels(node))
         node.write(Request(Kind.CLEAR, name, []), now=0)
 

@@ -56,7 +56,7 @@ def test_sweep_comes_to_rest_under_light_use(node):
     put(node, [b"ends"], ttl_ms=10)
     for key in KEYS:
         node.sweep(NOW + 10)
-        node.get(b"c", key, NOW + 10)
+        node.get(b"c", [key], NOW + 10)
 
     assert sweep(node, NOW + 10) == 0
 

@@ -19,8 +19,8 @@ class CacheWithoutQuorum:
     def __init__(self):
         self.caches, self.held = Caches(10**7), None
 
-    def get_at_once(self, name, key):
-        return [self.caches.get(name, key, 0)]
+    def get_at_once(self, name, keys):
+        return self.caches.get(name, keys, 0)
 
     def ask(self, request, pending, _deadline):
         if request.kind < FIRST_WRITE:

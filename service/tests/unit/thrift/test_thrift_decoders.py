@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kvorum.core.errors import LocalError
 from kvorum.thrift import routes
 from kvorum.thrift.protocol import codec, replies
-from kvorum.thrift.protocol.fast import FAST_DECODERS, FEW_KEYS, request_reader
+from kvorum.thrift.protocol.fast import FAST_DECODERS, request_reader
 from kvorum.thrift.protocol.scanner import LIST, STRUCT, MalformedError, Progress, Scanner
 from kvorum_idl.methods import METHODS
 
@@ -39,7 +39,7 @@ def values(kind, inner=None):
 
 def general(method: str, data: bytes):
     """What scanner and thriftpy2 make of the call at the start: end, raw sequence id, request; None if not one."""
-    scanner = Scanner(1 << 20, {method.encode(): codec.list_rules(method, defaultdict(lambda: FEW_KEYS))})
+    scanner = Scanner(1 << 20, {method.encode(): codec.list_rules(method, defaultdict(lambda: 2))})
     try:
         if scanner.scan(data, 0, 100_000) != Progress.DONE or scanner.name != method.encode():
             return None
@@ -71,7 +71,7 @@ def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(w
     """A usual call is taken, also among others; cut short or with a byte changed it is read the same, or left alone."""
     request = vars(data.draw(values(STRUCT, codec.ARGUMENTS[method].thrift_spec[1][2])))
     whole = wire.message(method, seqid, **request)
-    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges") or ()) < 2)
+    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges") or request.get("keys") or ()) < 2)
 
     assert agreed(method, whole) == agreed(method, whole + whole) == decoders
     assert request_reader(method)(b"junk" + whole, 4, 2)[1:] == request_reader(method)(whole, 0, 2)[1:]
