@@ -154,7 +154,8 @@ class Dialler:
         except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
             text = f"cannot connect to {self._address.endpoint}: {str(problem) or 'no answer in time'}"
             refusal, timed_out = text if isinstance(problem, _RefusedError) else None, isinstance(problem, TimeoutError)
-            self._address.dial_failed(deadline.loop.time(), timed_out=timed_out, refusal=refusal)
+            is_crowded = isinstance(problem, TurnedAwayError)
+            self._address.dial_failed(deadline.loop.time(), timed_out=timed_out, refusal=refusal, is_crowded=is_crowded)
             self._monitor.on_failure()
             error = CertificateRefusedError if refusal else UnavailableError
             raise error(text, endpoint=self._address.endpoint) from problem

@@ -295,6 +295,8 @@ class NodePool:
             self.lines.wanted -= 1
 
     def _lost(self, connection: Connection) -> None:
+        if connection.turned_away:  # its dial may not have waited for the greeting
+            self.address.is_crowded = True
         if connection.dropped and connection.greeted and connection.refusal is not None:
             self.address.dropped(asyncio.get_running_loop().time())
         if connection in self._private:

@@ -79,6 +79,8 @@ class Address:
     unreachable: bool = False
     refusal: str | None = None
     """The error of the latest dial, if the node has refused the client's certificate."""
+    is_crowded: bool = False
+    """Whether a dial has met the node's limit of connections. A reply ends that, as does another failure."""
     hides_token: bool | None = None
     """Whether the token could not be sent on the latest connection; None before the first."""
     rush_until: float = -math.inf
@@ -98,6 +100,7 @@ class Address:
         self.failures = 0
         self.rest_until = 0.0
         self.answered_at = now
+        self.is_crowded = False
         self.replies += 1
         if read:
             self.latency_s += (now - asked_at - self.latency_s) / times.LATENCY_CALLS
@@ -110,12 +113,13 @@ class Address:
             self.rest_until = now + rest.pause(self.failures, self.random)
         return is_news
 
-    def dial_failed(self, now: float, *, timed_out: bool, refusal: str | None) -> None:
+    def dial_failed(self, now: float, *, timed_out: bool, refusal: str | None, is_crowded: bool = False) -> None:
         """A timeout says little, because a call's last attempt may have had next to no time."""
         self.unreachable = True
         self.failed(now)
         if not timed_out:
             self.refusal, self.rush_until = refusal, -math.inf
+            self.is_crowded = is_crowded
 
     def dialled(self, *, serves_calls: bool) -> None:
         """A dial has succeeded. A rush is over once there is a connection for calls."""

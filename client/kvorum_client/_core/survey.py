@@ -27,7 +27,7 @@ class Survey:
     complete: bool
     """Whether nothing is open about any node; one that was slow a moment ago is left in peace."""
     refusal: str | None = None
-    """That a node has refused the client's certificate."""
+    """That a node has refused the client's certificate, or is at its limit of connections."""
 
     @property
     def fault(self) -> str | None:

@@ -354,8 +354,16 @@ class Topology:
             answers=tuple(answers.values()),
             silent=tuple(endpoint for endpoint in away if self.addresses[endpoint].given),
             complete=len(answers) + len(away) == len(self.addresses),
-            refusal=next((each.refusal for each in self.addresses.values() if each.refusal), None),
+            refusal=self._refusal(),
         )
+
+    def _refusal(self) -> str | None:
+        """Why nodes that are there take no connection of this client."""
+        for address in self.addresses.values():
+            if address.refusal:
+                return address.refusal
+        crowded = ", ".join(endpoint for endpoint, address in self.addresses.items() if address.is_crowded)
+        return f"too many connections at {crowded}" if crowded else None
 
     def _named(self, now: float) -> list[str]:
         """The leader's address, once for each usable address whose node names it in the latest term."""

@@ -534,6 +534,7 @@ class Node:
                 "limit": self.server.settings.connections_max,
                 "set_by": self.server.settings.connections_set_by,
             },
+            "certificate_unusable": self.encryption is not None and self.encryption.credentials.is_bad,
             "checks": dict(self.consensus.status.readiness()),
             "stopping": self.consensus.standing.stops_soon,
             **self._backups.status(),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import errno
+import os
 import re
 import stat
 from contextlib import suppress
@@ -30,3 +31,12 @@ def file_behind(path: Path) -> Path:
             return path
         path = path.parent.resolve() / path.readlink()
     raise OSError(errno.EINVAL, "it stands for a stream, such as standard output")
+
+
+def link_note(path: Path) -> str:
+    """The end of an error about a link, which names the link's target. Empty for other paths."""
+    try:
+        path.readlink()
+    except OSError:
+        return ""
+    return f" ({path} is a link, and stands for {os.path.realpath(path)})"

@@ -9,7 +9,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum.backup._links import file_behind
+from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.streams import as_pieces
 from kvorum.storage.data_directory import sync_directory
@@ -169,4 +169,4 @@ class Directory:
             yield
         except OSError as problem:
             message = f"{self.show(name)} cannot be {done}: {problem.strerror or problem}"
-            raise PlaceError(message) from problem
+            raise PlaceError(message + link_note(self.path / name)) from problem

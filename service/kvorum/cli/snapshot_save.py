@@ -22,7 +22,7 @@ from kvorum.admin.backup_reports import (
 )
 from kvorum.admin.client import AdminError
 from kvorum.archiver.nodes import Nodes, set_back
-from kvorum.backup._links import file_behind
+from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
@@ -327,4 +327,4 @@ def must_be_writable(path: Path, *, force: bool, or_else: str = ", or end with /
     except OSError as problem:
         usage_error(f"{path} cannot be written: {problem.strerror}; give another name, or - for a pipe")
     if os.path.lexists(path) and not force:
-        usage_error(str(name_is_taken(str(path))))
+        usage_error(f"{name_is_taken(str(path))}{link_note(path)}")

@@ -52,6 +52,7 @@ _FROM_PAGES: Final = (
     "algorithm",
     "archive",
     "backup_failure",
+    "certificate_unusable",
     "cluster_id",
     "cluster_version",
     "cluster_version_held_back_by",
@@ -137,7 +138,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     _print_reasons(nodes, leader, pages)
     for line in limit_lines(nodes, leader, pages):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
-    for line in (*_sick_lines(nodes), *_stopping_lines(pages)):
+    for line in (*_sick_lines(nodes), *_stopping_lines(pages), *_certificate_lines(pages)):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     if problem is not None:
         console().print(problem, style="red", markup=False)
@@ -160,6 +161,11 @@ def _sick_lines(nodes: Sequence[Node]) -> Iterator[str]:
             name = f"node {member.node_id} at {member.kv_endpoint}"
             text = describe_sickness(name, member.sickness, aside=member.aside)
             yield text if isinstance(node.answer, NodeStatus) else f"{text} Its peers say so."
+
+
+def _certificate_lines(pages: Pages) -> Iterator[str]:
+    for node_id in sorted({page["node_id"] for page in pages.values() if page.get("certificate_unusable")}):
+        yield f"node {node_id} has unusable certificate files; its log says why. Replace the files before any restart"
 
 
 def _stopping_lines(pages: Pages) -> Iterator[str]:

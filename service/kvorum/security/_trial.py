@@ -82,7 +82,9 @@ def find_flaws(real: Ends | None, trusting: Ends, host: str | None) -> dict[Flaw
     if refusal and not refusal.by_server:
         return {Flaw.NO_SERVER: f"{_why_no_server(refusal)}: nobody can connect to this node with TLS", **flaws}
     if refusal:
-        flaws[Flaw.NO_CLIENT] = "is not allowed for clients (usage clientAuth): this node can't call others with TLS"
+        flaws[Flaw.NO_CLIENT] = (
+            "is not allowed for clients (usages clientAuth and digitalSignature): this node can't call others with TLS"
+        )
     if host is not None and ends.refusal(host) != refusal:
         flaws[Flaw.OTHER_NAME] = other_name(host)
     return flaws

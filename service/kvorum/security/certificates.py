@@ -8,6 +8,7 @@ Only new connections use what was read last; open ones go on with what they bega
 from __future__ import annotations
 
 import contextlib
+import re
 import ssl
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -26,6 +27,10 @@ log = structlog.get_logger("kvorum.security")
 
 LOOK_S: Final = 10.0
 """How often the files are compared with what was read."""
+
+_PEM_LABELS: Final = ("CERTIFICATE", "PRIVATE KEY", "CERTIFICATE")
+"""In the order of `Files`."""
+_TOO_WEAK: Final = frozenset({"EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"})
 
 
 class Certificate(NamedTuple):
@@ -261,14 +266,30 @@ class Credentials:
         if isinstance(problem, _NamelessError):
             return f"[tls] {problem}"
         names = ", ".join(str(path) for path in self._files if path is not None)
-        if isinstance(problem, ssl.SSLError) and problem.reason == "KEY_VALUES_MISMATCH":
+        reason = problem.reason if isinstance(problem, ssl.SSLError) else None
+        if reason == "KEY_VALUES_MISMATCH":
             return f"[tls] {self._files.key} is not the key of the certificate in {self._files.certificate}"
-        for path in filter(None, self._files):
-            with contextlib.suppress(OSError):
-                data = path.read_bytes()
-                if b"-\0-\0" in data or (b"-----\r" in data and b"\n" not in data):
-                    return f"[tls] {path} is UTF-16, or its lines end in CR alone: save it as ASCII, with line feeds"
+        if reason in _TOO_WEAK:
+            return f"[tls] a key or signature in {self._files.certificate} is too weak: use RSA 2048 or EC, and SHA-256"
+        for path, label in zip(self._files, _PEM_LABELS, strict=True):
+            if path is not None and (fault := _fault_of_file(path, label)):
+                return f"[tls] {path} {fault}"
         return f"[tls] cannot use {names}: {problem}; they must be PEM files, and the key without a password"
+
+
+def _fault_of_file(path: Path, label: str) -> str:
+    """Why a file gives no PEM block with this label; empty if that is not evident."""
+    try:
+        data = path.read_bytes()
+    except OSError as problem:
+        return f"cannot be read: {problem.strerror}"
+    if b"-\0-\0" in data or (b"-----\r" in data and b"\n" not in data):
+        return "is UTF-16, or its lines end in CR alone: save it as ASCII, with line feeds"
+    if not re.search(f"-----END .*{label}-----".encode(), data):
+        return f"holds no complete {label.lower()} in PEM format"
+    if b"ENCRYPTED" in data:
+        return "has a password: remove the password with openssl pkey"
+    return ""
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:
@@ -316,7 +337,8 @@ def _names(certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], 
         return tuple(found)
     text = (
         f"the certificate in {path} names no host: the names of nodes must be in its subjectAltName, and the common "
-        "name doesn't count; docs/operations/encrypt.md has commands that make one"
+        "name doesn't count; docs/operations/encrypt.md has commands that make one. "
+        "In a chain, the node's certificate must come first"
     )
     raise _NamelessError(text)
 

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import socket
 from typing import TYPE_CHECKING
+
+import pytest
 
 from kvorum_client import KvorumClient, Tls, UnavailableError
 from tests.support import harness
@@ -50,7 +53,7 @@ async def test_node_writes_new_files_while_connections_use_up_their_share(
 
 
 async def test_node_names_the_limits_that_it_has_reached(make_cluster, tmp_path) -> None:
-    """First the store is full, and then the table of connections."""
+    """First the store is full, and a certificate file is gone. Then the table of connections is full."""
     authority = Authority(tmp_path / "tls")
     limits = "[limits]\nmax_connections = 8\n[quota]\nsoft_limit_bytes = 1\n"
     cluster = make_cluster(nodes=1, settings=limits + authority.settings("localhost", "127.0.0.1"))
@@ -58,15 +61,22 @@ async def test_node_names_the_limits_that_it_has_reached(make_cluster, tmp_path)
     node.start()
     await harness.says(node, "reached its quota")
     await cluster.leader()
+    trusted = authority.file.rename(tmp_path / "moved.crt")
+    node.process.send_signal(signal.SIGHUP)
+    await harness.says(node, "the former certificate stays in use")
     status = await asyncio.to_thread(harness.kvorum, "status", "-e", node.endpoint)
     assert (status.returncode, "the store is full (quota)" in status.stdout) == (0, True)
+    assert "node 0 has unusable certificate files" in status.stdout
 
     async with contextlib.AsyncExitStack() as stack:
         for _ in range(8):
             client = await stack.enter_async_context(await node.connect())
             assert not (await client.call(set_key(b"key", b"value"))).ok
         status = await asyncio.to_thread(harness.kvorum, "status", "-e", node.endpoint)
-        for said in (await refusal_of(node), await refusal_of(node, Tls(str(authority.file))), status.stdout):
+        for said in (await refusal_of(node), await refusal_of(node, Tls(str(trusted))), status.stdout):
             assert "limit of 8 connections; close some, or raise its [limits] max_connections" in said
         assert "unreachable" not in status.stdout
+        async with KvorumClient([node.endpoint], timeout_s=2) as late:
+            with pytest.raises(UnavailableError, match=r"^too many connections at"):
+                await late.get(b"key")
         assert 'kvorum_limit_used_ratio{limit="connections"} 1' in str(await asyncio.to_thread(node.http, "/metrics"))

@@ -165,3 +165,13 @@ def test_a_link_that_leads_to_no_files_name_is_refused(tmp_path, command, kind):
     assert done.exit_code == 2
     assert f"{link} cannot be written" in done.stderr
     assert link.is_symlink()
+
+
+def test_errors_about_a_link_name_its_target(stream, tmp_path):
+    """Without the target, one error says that the file exists, and the other that it does not."""
+    link, target = tmp_path / "latest", tmp_path.resolve() / "unmounted" / "one"
+    link.symlink_to(target)
+
+    assert str(target) in CliRunner().invoke(app, ["export", "--url", "memory:", str(link)]).stderr
+    with pytest.raises(SnapshotFileError, match="unmounted/one"):
+        write_file(link, read_chunks(io.BytesIO(stream)), lambda *_: None)

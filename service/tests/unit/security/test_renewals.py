@@ -1,10 +1,12 @@
 """A node tries a certificate before it uses it."""
 
 import pytest
+from cryptography.hazmat.primitives import serialization
 from structlog.testing import CapturingLogger
 from typer.testing import CliRunner
 
 from kvorum.cli.commands import app
+from kvorum.core.errors import StartupError
 from kvorum.security import certificates
 from kvorum.security.certificates import Credentials, Files
 from tests.support.renewals import BAD, DAY, FOR_NOBODY, HOST, INTERMEDIATE, NOT_FOR_PEERS, OTHER, ROOT, issue, trust
@@ -104,12 +106,13 @@ def test_node_that_holds_only_the_cas_of_its_peers_renews(files):
 
 @pytest.mark.parametrize("part", Files._fields)
 @pytest.mark.parametrize("length", [0, 100])
-def test_half_written_file_waits_for_its_rest(files, part, length):
+def test_half_written_file_waits_for_its_rest(files, logged, part, length):
     """Whichever file it is."""
     node, path = Credentials(files, HOST, for_peers=True), getattr(files, part)
     whole = path.read_bytes()
     path.write_bytes(whole[:length])
     assert (takes(node, always=False), node.is_bad) == (False, True)
+    assert f"{path} holds no complete" in logged[0].kwargs["reason"]
     path.write_bytes(whole)
     assert (takes(node, always=False), node.is_bad) == (True, False)
 
@@ -149,3 +152,12 @@ def test_trial_without_a_name_leaves_the_check_of_peers_names_on(files):
     """Newer Pythons refuse a handshake without a name while that check is on."""
     node = Credentials(files)
     assert (node.warnings, node.dialling.check_hostname) == ([], True)
+
+
+def test_key_with_a_password_is_named(files):
+    """OpenSSL itself says only "PEM lib"."""
+    key = serialization.load_pem_private_key(files.key.read_bytes(), None)
+    password = serialization.BestAvailableEncryption(b"secret")
+    files.key.write_bytes(key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, password))
+    with pytest.raises(StartupError, match=r"tls\.key has a password"):
+        Credentials(files)
