@@ -198,6 +198,7 @@ class Node:
         if settings.pod is not None:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
             self.scaler = Scaler(settings, settings.pod, api, loop, monotonic, random.Random())
+            self.scaler.is_certificate_unusable = self._is_certificate_unusable
         self.scheduler = Scheduler(monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
@@ -534,7 +535,7 @@ class Node:
                 "limit": self.server.settings.connections_max,
                 "set_by": self.server.settings.connections_set_by,
             },
-            "certificate_unusable": self.encryption is not None and self.encryption.credentials.is_bad,
+            "certificate_unusable": self._is_certificate_unusable(),
             "checks": dict(self.consensus.status.readiness()),
             "stopping": self.consensus.standing.stops_soon,
             **self._backups.status(),
@@ -549,6 +550,9 @@ class Node:
             ),
             **({"kubernetes": self.scaler.status()} if self.scaler is not None else {}),
         }
+
+    def _is_certificate_unusable(self) -> bool:
+        return self.encryption is not None and self.encryption.credentials.is_bad
 
     def _wanted(self, node_id: NodeId) -> bool:
         """Whether the StatefulSet would add a removed member again at once."""

@@ -123,6 +123,7 @@ class Scaler:
         self._clock = clock
         self._randomness = randomness
         self.events = Events(pod, clock)
+        self.is_certificate_unusable: Callable[[], bool] = lambda: False
         self._sick_events = SickEvents(pod, self.events)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
@@ -228,6 +229,7 @@ class Scaler:
         decision = decide(self._situation())
         self._note(decision)
         self._warn_of_wait()
+        self._warn_of_certificate()
         await self._perform(decision)
         if self._api is not None:
             if self._stopping_at is None:
@@ -402,6 +404,14 @@ class Scaler:
                 f"Bring {missing} back before {self._own_pod.deadline}: then {self._pod.name} stops anyway"
             )
             self.events.add("QuorumNeedsPod", text, warning=True)
+
+    def _warn_of_certificate(self) -> None:
+        if self.is_certificate_unusable():
+            text = (
+                f"the certificate files of pod {self._pod.name} are unusable, and its log says why. "
+                "Replace the files before a rollout or a drain"
+            )
+            self.events.add("CertificateUnusable", text, warning=True)
 
     def _missing_pods(self) -> list[str]:
         return [self._pod.name_of(node_id) for node_id in self._last.missing]

@@ -170,6 +170,14 @@ async def test_scaler_names_a_record_of_another_cluster(make, server) -> None:
     assert bytes(16).hex() in server.events[0]["message"]
 
 
+async def test_scaler_warns_of_an_unusable_certificate(make, server) -> None:
+    """After a restart with such files, the other Events would only blame the network."""
+    make().scaler.is_certificate_unusable = lambda: True
+    await eventually(lambda: server.events)
+
+    assert (server.events[0]["type"], server.events[0]["reason"]) == ("Warning", "CertificateUnusable")
+
+
 async def test_scaler_writes_a_record_again_that_was_emptied(make, server) -> None:
     """Somebody replaced the ConfigMap as a whole: it is what keeps a wiped pod from forming a second cluster."""
     pod = make(genesis_config_map=GENESIS)
