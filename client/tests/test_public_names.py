@@ -101,4 +101,4 @@ def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
         or (isinstance(node, ast.Constant) and node.value in private)
     }
     assert {"_caller", "_writes", "_lease"} <= private
-    assert {each for each in used if not re.search(r"^asyncio\.|\._(replace|fields)$", each)} == of_recipes
+    assert {each for each in used if not re.search(r"^asyncio\.|\._(asdict|replace|fields)$", each)} == of_recipes

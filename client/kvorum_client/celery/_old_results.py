@@ -11,10 +11,10 @@ from datetime import UTC, datetime
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from kvorum_client import PermissionDeniedError
 from kvorum_client._toolkit import Inspector
 from kvorum_client.celery import _replies
 from kvorum_client.celery._stored import SUBSPACE
-from kvorum_client.errors import PermissionDeniedError
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -130,4 +130,5 @@ def credentials_of(settings: Settings) -> Credentials | None:
     files = Files(Path(tls.cert_file), Path(tls.key_file), None if tls.ca_file is None else Path(tls.ca_file))
     if not settings.multi_node:
         return Credentials(files)
-    return Credentials(files, settings.own_peer_host, for_peers=tls.peers != ACCEPT)
+    host = settings.own_peer_host.rstrip(".")  # peers check the name without its final dot
+    return Credentials(files, host, for_peers=tls.peers != ACCEPT)

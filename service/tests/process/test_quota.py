@@ -83,6 +83,8 @@ async def test_reserve_is_bounded_and_its_end_is_left_to_sessions(make_cluster: 
         for part in taken:
             with pytest.raises(QuotaExceededError):
                 await fill(part)
+    async with KvorumClient([leader.endpoint]) as client:
+        assert (await client.status(leader.endpoint)).store_full == "quota"
 
     metrics = leader.metrics()
     assert metrics["kvorum_backend_reserve_bytes"] == 8 << 20

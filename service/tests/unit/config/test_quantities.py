@@ -108,6 +108,7 @@ def test_tiny_budget_of_a_cache_is_logged(caplog):
 
 def test_file_database_names_the_variables_that_it_ignores(tmp_path, monkeypatch, capsys):
     """They may be meant for a server."""
+    monkeypatch.setattr("structlog.is_configured", lambda: False)  # another test may have redirected the log
     monkeypatch.setenv("KVORUM_CACHE__MAX_BYTES", "65536")
     monkeypatch.setenv("KVORUM_QUOTA__SOFT_LIMIT_BYTES", "much")
     with kvorum.connect(f"file:{tmp_path}/data") as db:
