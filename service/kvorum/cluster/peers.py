@@ -337,10 +337,15 @@ class Peers:
         self.tell_all()
 
     def _end_doubt(self, committed: Configuration) -> None:
-        """Safety: an old copy may itself name this node a learner, so that alone proves nothing."""
+        """Safety: an old copy may itself name this node a learner, so the log must have caught up with a leader."""
         seat = committed.member(self._standing.node_id)
-        if seat is not None and not seat.voter and self.promises.are_kept:
+        if seat is not None and not seat.voter and self._has_leaders_commits():
             self._consensus.entrance.doubt(False)
+
+    def _has_leaders_commits(self) -> bool:
+        leader = self._standing.leader
+        report = None if leader is None else self._consensus.contacts.reports.get(leader)
+        return report is not None and report.may_serve and self._standing.applied_index >= report.commit_index
 
     def _dial(self, now: float) -> None:
         """Keep links to the current members, and to those that were just removed or may soon be added."""

@@ -31,8 +31,6 @@ class Promises:
         self._logger = logger
         self.doubted: set[NodeId] = set()
         """Peers that hold less of the log than they once acknowledged."""
-        self._owed = Position()
-        """A promise of this node's own directory, of which a peer has reminded it."""
         self._known: dict[tuple[NodeId, Incarnation], Position] = {}
 
     @property
@@ -40,11 +38,6 @@ class Promises:
         """Where the log of this node stands."""
         machine = self._standing.machine
         return Position() if machine is None else Position(machine.term, machine.last_index)
-
-    @property
-    def are_kept(self) -> bool:
-        """Whether this node holds all that it is known to have promised."""
-        return not self.position.lacks(self._owed)
 
     def applied(self, peer: NodeId, incarnation: Incarnation, index: int) -> None:
         """A peer reports what it has applied."""
@@ -85,7 +78,6 @@ class Promises:
             self._logger.error(text, peer=peer, promised=known, holds=held)
         # A leader is never in doubt: without all committed entries it would not have been elected.
         if self.position.lacks(promised) and not (standing.machine is None or standing.doubted or standing.is_leader):
-            self._owed = promised
             self._entrance.doubt(True)
             text = "the data of this node were restored from an older copy: it votes again once it has caught up"
             self._logger.error(text, told_by=peer, promised=promised, holds=self.position)

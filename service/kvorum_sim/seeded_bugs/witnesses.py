@@ -21,7 +21,7 @@ _CALLER: Final = "kvorum_client._calls.direct:DirectCaller"
 
 _NAMED: Final = "_MARK % (link.process, term) in marks"
 _DISMISSAL: Final = "line.loop.call_soon_threadsafe(witnesses.dismiss, question)"
-_COPY_ENDS_DOUBT: Final = edit("cluster.peers:Peers._end_doubt", (" and self.promises.are_kept", ""))
+_COPY_ENDS_DOUBT: Final = edit("cluster.peers:Peers._end_doubt", (" and self._has_leaders_commits()", ""))
 
 BUGS: Final = (
     Bug(

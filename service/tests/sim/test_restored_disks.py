@@ -153,9 +153,7 @@ def test_learner_on_an_older_copy_of_its_disk_is_promoted(monkeypatch):
     world.run(story())
 
 
-@pytest.mark.parametrize(
-    "restarts", [False, pytest.param(True, marks=pytest.mark.xfail(strict=True, reason="a restart ends the doubt"))]
-)
+@pytest.mark.parametrize("restarts", [False, True])
 def test_voter_on_a_copy_from_its_time_as_a_learner_elects_nobody_who_lacks_its_writes(restarts):
     """The copy's own list of members does not end the doubt."""
     world = World(0)
