@@ -7,7 +7,7 @@ of entry, needs a new cluster version, and happens only once the cluster has rea
 the entry at hand. The version only rises, by an entry of the log, once every member can apply what it allows.
 
 To add a version: add a constant with the next number and a sentence on what it allows, raise `NEWEST`, and add a row to
-the table in docs/operations/upgrade.md.
+the table in docs/compatibility.md.
 """
 
 from __future__ import annotations

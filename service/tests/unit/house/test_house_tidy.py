@@ -375,7 +375,7 @@ def test_every_setting_is_documented() -> None:
 
 def test_every_cluster_version_is_documented() -> None:
     """Operators look up what a version brings before they let it rise."""
-    rows = re.findall(r"^\| (\d+) \|", _text("docs/operations/upgrade.md"), re.MULTILINE)
+    rows = re.findall(r"^\| (\d+) \|", _text("docs/compatibility.md"), re.MULTILINE)
     assert rows == [str(version) for version in range(1, NEWEST + 1)]
 
 

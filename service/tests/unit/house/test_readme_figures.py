@@ -55,7 +55,7 @@ def test_readme_has_the_limits_of_the_contract():
 
 def test_capacity_page_has_the_requests_of_the_chart():
     """The page says which fleet the chart's default is for."""
-    (_, cpu, memory), *_ = rows("operations/capacity.md", "up to 100 programs")
+    (_, cpu, memory), *_ = rows("operations/production.md", "up to 100 programs")
 
     values = (ROOT / "helm/kvorum/values.yaml").read_text(encoding="utf-8")
     assert f"\nresources:\n  requests:\n    cpu: {cpu}\n    memory: {memory}\n" in values
