@@ -316,14 +316,14 @@ def test_archive_on_the_backup_volume_is_restored(release: Release) -> None:
 def test_subspace_moves_to_a_release_of_its_own(
     release: Release, shop: Kubectl, new_namespace: Callable[[], str]
 ) -> None:
-    """By the commands of docs/operations/move-subspace.md. No order is lost; the other application is undisturbed."""
+    """By the commands of docs/operations/undo.md. No order is lost; the other application is undisturbed."""
     new = Release(new_namespace(), release.image)
     new.install({"closed": True, "access.users.shop": user(shop, "shop")}, wait=False)
     release.install({"closed": True, "access.users.shop": user(shop, "shop", "blog")})
     new.ready(3)
     clerks, others = Clerks(shop, release, "shop"), Clerks(shop, release, "blog")
     desk = Desk(shop, release, "shop", new)
-    page = (ROOT / "docs" / "operations" / "move-subspace.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "operations" / "undo.md").read_text(encoding="utf-8")
     copy_all, copy_rest = re.findall(r"^    (kvorum export .*)\n    (kvorum import .*)", page, re.MULTILINE)
     urls = "OLD={} NEW={}".format(*map(shlex.quote, desk.urls))
     clerks.go_on(2000)

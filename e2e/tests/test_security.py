@@ -30,7 +30,7 @@ with kvorum.connect() as db:
 
 
 def program(release: Release, account: str) -> dict[str, object]:
-    """A pod that reads and writes as docs/operations/service-accounts.md says, with nothing that was made by hand."""
+    """A pod that reads and writes as docs/operations/users.md says, with nothing that was made by hand."""
     url = f"kvorums://{NAME}.{release.namespace}.svc:{CLIENT_PORT}/shop?ca_file=/etc/kvorum-ca/ca.crt&timeout=20"
     return {
         "apiVersion": "v1",

@@ -88,7 +88,12 @@ def history(
     """
     List the archived commits that changed a key or subspace, oldest first.
 
-    Each commit is shown with the version before it. With -o json, each change is one line and has the whole value.
+    Each commit is shown with the version before it, and with up to ten keys. With -o json, each change is one line
+    and has the whole value. The last lines, on stderr, name the spans that the archive had, and its gaps.
+
+    The command replays the log from a backup, so refused commits don't show. Nor does a change of only a TTL. A key
+    whose TTL or lease has ended shows as expired. A small cleared range shows as deletes, and a large one as one
+    clear. A commit shows once the archiver has stored it, by default within five seconds.
     """
     from kvorum.restore.past_commits import tell_changes
 

@@ -57,7 +57,14 @@ def import_keys(
     ] = False,
     persist: Annotated[bool, typer.Option("--persist", help="Write all keys without a TTL.")] = False,
 ) -> None:
-    """Write the keys of an export into a subspace. An interrupted import can be repeated."""
+    """
+    Write the keys of an export into a subspace. An interrupted import can be repeated.
+
+    The import checks the whole file before it writes, also against the target's limits. An error names the bad line.
+
+    With --replace, the import refuses to start if the file has no keys, if the target is above the subspace that was
+    exported, or if the data would exceed the target's quota.
+    """
     Import(file, subspace, family, keep_expired=keep_expired, persist=persist).run(target, replace=replace)
 
 

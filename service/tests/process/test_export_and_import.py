@@ -290,7 +290,7 @@ def test_changes_have_a_key_that_left_its_lease(tmp_path):
 
 def test_subspace_moves_as_its_page_says(tmp_path):
     """Only what has changed is copied during the pause, and the copy equals the original."""
-    page = (Path(__file__).parents[3] / "docs/operations/move-subspace.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/operations/undo.md").read_text()
     lines = re.findall(r"^    kvorum (..port) (\S+) (.*)", page, re.MULTILINE)
     old, new = f"file:{tmp_path}/old", f"file:{tmp_path}/new"
 

@@ -153,9 +153,9 @@ def test_readme_and_the_pages_for_operators_work(reader):
         *on_this_machine("operations/operate.md"),  # starts the three nodes
         *programs_of_the_readme("kvorum://localhost:9090,localhost:9091,localhost:9092/again"),
     ]
-    for name in ("disk-space", "members", "backup", "restore"):
+    for name in ("disk-space", "members", "backup", "backup-prefix", "restore"):
         steps += on_this_machine(f"operations/{name}.md")
-    steps += map(from_a_stopped_node, ("lost-quorum", "scale"))
+    steps += map(from_a_stopped_node, ("recover", "scale"))
     script, numbers = with_free_ports("\0".join(step.text for step in steps)), count(1)
     assert script.count("\nkvorum ") >= COMMANDS_MIN
     script = SERVE.sub(lambda line: f"{line[0]}\nstarted {next(numbers)}", script)
