@@ -1,4 +1,4 @@
-"""The site of docs/tasks/django-5.md, in a project as `startproject` makes it."""
+"""The app `news` of docs/tasks/django.md, in a project as `startproject` makes it."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from django.core.management import call_command
 import kvorum
 from tests.support.markdown import blocks
 
-PAGE = (Path(__file__).parents[3] / "docs/tasks/django-5.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[3] / "docs/tasks/django.md").read_text(encoding="utf-8")
 REQUESTS = """
 from django.core.management import call_command
 from django.db import transaction
@@ -37,7 +37,7 @@ def site(tmp_path, monkeypatch):
     (tmp_path / "news").mkdir()
     (tmp_path / "news/__init__.py").touch()
     mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
-    files = [(block.file, block.text) for block in blocks(PAGE, "py") if block.file]
+    files = [(block.file, block.text) for block in blocks(PAGE, "py") if not block.file.startswith("shop/")]
     for name, text in [*files, ("mysite/settings.py", mails)]:
         with (tmp_path / name).open("a", encoding="utf-8") as file:
             file.write(text)

@@ -1,4 +1,4 @@
-"""The examples of docs/tasks/sqlalchemy.md and docs/workers.md that need other projects."""
+"""The examples of docs/tasks/flask-fastapi.md and docs/workers.md that need other projects."""
 
 import os
 import re
@@ -21,7 +21,7 @@ WAIT_S = 90
 
 def test_only_committed_work_is_enqueued(tmp_path):
     """Rollbacks, savepoints and a closed session drop their jobs."""
-    (example,) = code((DOCS / "tasks/sqlalchemy.md").read_text(), "py", "from sqlalchemy")
+    (example,) = code((DOCS / "tasks/flask-fastapi.md").read_text(), "py", "from sqlalchemy")
     exec(example, made := {"kvorum": kvorum})
     engine, later = create_engine(f"sqlite:///{tmp_path}/shop.db"), made["enqueue_on_commit"]
     with kvorum.connect("memory:") as db, Session(engine) as session:

@@ -120,6 +120,19 @@ class Queue:
 
         After ``job_timeout`` seconds the attempt fails, and other workers may take the job. The handler keeps running,
         but its writes are dropped.
+
+        A handler that raises uses up an attempt, and the work continues. That holds even for a BaseException, such as
+        the CancelledError of something that an async handler awaited. A handler that calls ``sys.exit`` uses up an
+        attempt, and ends the work.
+
+        Ctrl-C ends the work, and requeues the job at once without using an attempt. So does cancelling the worker's
+        asyncio task, or killing its greenlet.
+
+        If a signal handler raises during the job's handler, the job uses up an attempt, except for KeyboardInterrupt.
+        The work continues after an Exception, and ends after any other BaseException. If a signal handler raises at any
+        other moment, the work ends with that exception.
+
+        If a signal handler has called `stop`, this call warns of that before it returns, at any log level.
         """
         if inspect.iscoroutinefunction(handler) or inspect.isgeneratorfunction(handler):
             msg = f"{handler!r} is async or a generator: pass an ordinary function, or use connect_async and AsyncQueue"

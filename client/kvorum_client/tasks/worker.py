@@ -94,6 +94,12 @@ def work(app: Tasks, settings: Settings, *, load: Loader | None = None) -> None:
 
     Call this in the main thread. The worker may fork, so first close connections that a child must not share.
 
+    Without ``load``, a spawned child imports the module that has the app. It first imports your script, if the script
+    has an ``if __name__ == "__main__"``. The worker compares the first child's tasks, hooks, log handlers and Sentry
+    setup with its own. If they differ, the start method ``auto`` warns and forks.
+
+    Process 1 of a container ignores SIGTERM until this module is imported. So import it before your slow imports.
+
     Args:
         app: The application whose tasks to run.
         settings: The worker's options.

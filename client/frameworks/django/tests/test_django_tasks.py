@@ -265,7 +265,7 @@ def test_the_examples_of_the_page_run(tmp_path, monkeypatch):
     """Its test passes on its tasks, under its settings."""
     found = {block.file: block.text for block in blocks(PAGE, "py")}
     settings, tests = {"INSTALLED_APPS": []}, {}
-    exec(found["settings.py"], settings)
+    exec(found["mysite/settings.py"], settings)
     (tmp_path / "of_the_page.py").write_text(found["shop/tasks.py"].replace("shop.models", "bakery.models"))
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.setattr(app, "schedules", {})
@@ -274,7 +274,7 @@ def test_the_examples_of_the_page_run(tmp_path, monkeypatch):
         result = unittest.TestResult()
         unittest.defaultTestLoader.loadTestsFromTestCase(tests["OrderTests"]).run(result)
     assert (result.testsRun, result.errors, result.failures, [*app.schedules]) == (1, [], [], ["nightly"])
-    assert settings["INSTALLED_APPS"] == [BACKEND.rpartition(".")[0]]
+    assert settings["INSTALLED_APPS"] == [BACKEND.rpartition(".")[0], "news"]
 
 
 @pytest.mark.parametrize(("by", "kind"), [(0, ZeroDivisionError), (1e-320, ValueError)])

@@ -351,13 +351,28 @@ class Tasks(ScheduleCalls):
         return self._task
 
     def on_process_start(self, hook: F) -> F:
-        """Decorate a function to be called in each process that runs jobs, before the first job."""
+        """
+        Decorate a function to be called in each process that runs jobs, before the first job.
+
+        Start hooks run in the order of their definition, but async hooks run after all blocking hooks. A hook may use
+        `db` and enqueue jobs.
+
+        If a hook raises, or takes ten minutes, the process ends. The job that waited for the process fails an attempt
+        with the hook's exception. The next attempt gets a new process.
+        """
         must_take(hook, "on_process_start")
         self._hooks.starts.append(hook)
         return hook
 
     def on_process_stop(self, hook: F) -> F:
-        """Decorate a function to be called in each process that runs jobs, when it stops without being killed."""
+        """
+        Decorate a function to be called in each process that runs jobs, when it stops without being killed.
+
+        Stop hooks run in the reverse order of their definition, but async hooks run before all blocking hooks. A hook
+        may use `db` and enqueue jobs.
+
+        If a hook raises, the error is logged, and the other hooks run. After five seconds the process is killed.
+        """
         must_take(hook, "on_process_stop")
         self._hooks.stops.append(hook)
         return hook
@@ -369,6 +384,18 @@ class Tasks(ScheduleCalls):
         Decorate a function to be called for each job that fails for good and becomes a dead letter.
 
         The hook runs as a job of its own, as ``hook(job)`` or ``hook(tr, job)``.
+
+        The commit that ends the failed job also enqueues the hook's job. ``attempts``, ``timeout`` and ``name`` are the
+        options of the hook's task. The hook may be an ``async def``, use `db` and enqueue jobs.
+
+        The hook gets the job as it is when the hook runs, with the error as text. A job that was purged meanwhile is
+        skipped. If a job is retried and dies again, the hook is called again.
+
+        The hook is also called for a job that has expired, or that waited for a cancelled job. ``job.state`` is then
+        ``cancelled``, and ``job.error`` says why. Such a job is kept for at least a day, so that the hook finds it.
+
+        A job that was enqueued by name may be cancelled by a program that lacks its task. That job gets the hooks of
+        the worker that last started on its queue.
         """
         rules = options_of(attempts=attempts, timeout=timeout)
         if hook is None:
@@ -391,6 +418,12 @@ class Tasks(ScheduleCalls):
 
         Pass a `ContextVar`, or two functions. With functions, ``source()`` returns a dict at the enqueue, and each
         attempt runs inside ``with bind(**that_dict)``.
+
+        The values are set before the hooks of ``around`` run. They pass on to the jobs that the job enqueues, and to
+        its failure hooks.
+
+        All values share one dict, `JobInfo.context`. A value that is not JSON, such as a UUID, arrives as text. If
+        ``source()`` raises, the error is logged, and the job is enqueued without that function's values.
         """
         self._hooks.carry(source, bind)
 
@@ -399,6 +432,11 @@ class Tasks(ScheduleCalls):
         Return a task by name, for enqueuing.
 
         If the task is not registered here, only the worker checks arguments.
+
+        The job follows the worker's options for the task, such as ``attempts``, ``timeout``, ``limit`` and ``keep``.
+        Give a queue or a priority with `Task.using`. A job with a misspelt name waits, and the workers warn of it.
+
+        If the task is registered here, that task is returned.
         """
 
         def elsewhere(*_args: Any, **_kwargs: Any) -> None:
@@ -485,7 +523,11 @@ class Tasks(ScheduleCalls):
         return [each for each in await self.connection.db.client.run(self.store.workers) if each.alive]
 
     def workers(self) -> list[WorkerInfo]:
-        """Return the live workers, whose leases have not expired. The oldest comes first."""
+        """
+        Return the live workers, whose leases have not expired. The oldest comes first.
+
+        A killed worker stays in the list until its lease expires.
+        """
         return self.connection.run(self._workers())
 
     async def aworkers(self) -> list[WorkerInfo]:

@@ -146,6 +146,13 @@ class JobHandle(Generic[R]):
 
         The wait continues through outages. Inside a task, ``timeout`` is required.
 
+        A task that gives no ``timeout`` gets RuntimeError, because the other job may be waiting for that task's slot.
+
+        With ``timeout=0``, the call makes one read, and an outage raises as for any read.
+
+        Any number of threads and coroutines may wait. In one process they share at most four watches for each database,
+        and these watches share one connection.
+
         Raises:
             JobFailedError: The job is a dead letter, or was cancelled.
             JobNotFoundError: The job does not exist.
@@ -174,6 +181,11 @@ class JobHandle(Generic[R]):
         Requeue a dead, cancelled or delayed job now, and return whether it was requeued.
 
         The job is not requeued while another job has its deduplication key.
+
+        A job that waits for other jobs is not requeued either. Nor is a job whose predecessor is still dead, cancelled
+        or gone.
+
+        An expired job is requeued, and then no longer expires.
         """
         return self._app.connection.run(_step(self._app, Store.retry, self.id))
 
@@ -218,7 +230,12 @@ class TaskQueue:
         return await self._app.connection.arun(_step(self._app, Store.stats, self.name))
 
     def jobs(self, state: str, limit: int = 100) -> list[JobInfo]:
-        """Return up to ``limit`` of the queue's jobs in a state. These are the first jobs, or the latest finished."""
+        """
+        Return up to ``limit`` of the queue's jobs in a state. These are the first jobs, or the latest finished.
+
+        The call loads about 64 MiB of large arguments and results. It lists the remaining jobs too, but their
+        ``arguments`` or ``result`` raises ValueError. Call `JobHandle.info` for those jobs.
+        """
         return self._app.connection.run(self._jobs(state, limit))
 
     async def ajobs(self, state: str, limit: int = 100) -> list[JobInfo]:
@@ -246,6 +263,12 @@ class TaskQueue:
         Delete the queue's jobs in these states, and return their number.
 
         The default states are ``waiting`` and ``delayed``. Purging also works while the store is over its quota.
+
+        The queue is paused while its waiting jobs are deleted, so that workers begin none of them. Jobs that are
+        enqueued meanwhile may stay. If the purging process dies, the pause ends after ten seconds.
+
+        With the default states, the queue's followers are deleted together with their predecessors. Running jobs
+        continue, but their followers in this queue are deleted.
         """
         return self._app.connection.run(on_loop(self._purge(states)))
 

@@ -65,6 +65,16 @@ class ScheduleCalls:
 
         Running workers pick up the change. A paused schedule stays paused. With ``tr``, the change takes effect if and
         when that transaction commits. The other arguments are those of `Tasks.schedule`.
+
+        After the commit, no job is enqueued by the old rule or with the old arguments. A new line, zone or interval
+        gets no job for earlier times. Setting the same rule again loses no due time. The jobs get the context that
+        `Tasks.carry` captures at this call.
+
+        The name may have 500 bytes, and the encoded arguments 8,000 bytes. The time zone must have a name.
+
+        A schedule that could never run raises TypeError or ValueError, and nothing is stored. Examples are a cron line
+        without a next time, an unknown zone, a ``delay`` that outlasts ``expires``, and arguments that do not fit the
+        task or the codec.
         """
         self._now(self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap), tr)
 
@@ -94,7 +104,11 @@ class ScheduleCalls:
         return self._later("apause_schedule", partial(stored_schedules.pause, name=_name(name)), tr)
 
     def resume_schedule(self, name: str, *, tr: Transaction | None = None) -> None:
-        """Resume a paused schedule. Due times that passed during the pause are skipped."""
+        """
+        Resume a paused schedule. Due times that passed during the pause are skipped.
+
+        An unknown name raises ScheduleNotFoundError.
+        """
         self._now(partial(stored_schedules.pause, name=_name(name), paused=False), tr)
 
     def aresume_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
@@ -106,6 +120,13 @@ class ScheduleCalls:
         Enqueue a schedule's job now, and return the job's handle.
 
         This works for a paused schedule too. A schedule without ``overlap`` returns its unfinished job, if it has one.
+
+        The job gets the context that `Tasks.carry` captures at this call, if there is any.
+
+        The program that declares a schedule can run it before any worker has started. A declared schedule whose encoded
+        arguments exceed 8,000 bytes is refused.
+
+        An unknown name raises ``kvorum_client.tasks.ScheduleNotFoundError``, which is a LookupError.
         """
         return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
@@ -114,7 +135,12 @@ class ScheduleCalls:
         return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
     def delete_schedule(self, name: str, *, tr: Transaction | None = None) -> bool:
-        """Delete a schedule, and return whether it existed. The jobs that it has enqueued remain."""
+        """
+        Delete a schedule, and return whether it existed. The jobs that it has enqueued remain.
+
+        An unfinished job counts as the previous job of a new schedule with the same name. A schedule that a worker
+        still declares comes back within two minutes, without its pause.
+        """
         return self._now(partial(stored_schedules.delete, name=_name(name)), tr)
 
     def adelete_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, bool]:
@@ -128,6 +154,8 @@ class ScheduleCalls:
         Return the schedules whose names begin with ``prefix``, sorted by name.
 
         For the next page, pass the last name as ``after``.
+
+        ``limit`` may be up to 1,000.
         """
         return self._now(_listing(prefix, after, limit), tr)
 

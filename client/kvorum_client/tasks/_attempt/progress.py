@@ -39,8 +39,16 @@ def report_progress(value: Any) -> None:
     """
     Report the running job's progress, which appears as `JobInfo.progress`. The call never blocks.
 
-    ``value`` must fit into 1,000 bytes of JSON. In a job, an invalid value is skipped with a warning. Only outside of
-    jobs and workers does an invalid value raise.
+    ``value`` must fit into 1,000 bytes of JSON in UTF-8. In a job, an invalid value is skipped with a warning. Only
+    outside of jobs and workers does an invalid value raise TypeError or ValueError.
+
+    The worker stores the latest value twice a second, and the last value when the attempt ends. Progress is not part of
+    the task's transaction, so it shows before the commit.
+
+    The progress is None until the first report. The last stored value stays until a later attempt reports, also after a
+    crash, a timeout or a cancel. `JobHandle.retry` of a finished job clears the value.
+
+    Nothing is stored where `current_job` returns None, as in a thread that the task has started.
     """
     progress = present.get()
     try:

@@ -331,7 +331,14 @@ class JobInfo:
         return self.error.rpartition("\n")[2] if found is None else found[1] or found[2] or ""
 
     def to_dict(self) -> dict[str, Any]:
-        """The job as JSON values, for a view to return. docs/tasks/results.md lists the fields."""
+        """
+        The job as JSON values, for a view to return. docs/tasks/reference.md lists the fields.
+
+        ``arguments`` is ``[args, kwargs]``. Each entry of ``errors`` and ``interruptions`` is a dict.
+
+        With ``values=cbor``, bytes become base64, and dates become ISO 8601. Any other value that JSON lacks becomes
+        its ``str``.
+        """
         fields = {name: getattr(self, name) for name in _IN_JSON} | {
             "arguments": None if self.stored_arguments is None else self._decoded("arguments", self.stored_arguments),
             "result": None if self.stored_result is None else self.result,
