@@ -32,9 +32,6 @@ ELSEWHERE = {
 GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
 
-CONTRIBUTORS = "For contributors"
-"""The last heading of the contents. Its pages are listed in contributors.md."""
-
 ITEM = re.compile(r"^- (?:\*\*(.+?):\*\* )?(.+)", re.MULTILINE)
 LINK = re.compile(r"\[([^\]\n]+)\]\(([^)#\s]*)(#[^)\s]*)?\)")
 SETTINGS = """
@@ -103,11 +100,9 @@ def section(title: str, members: list[str]) -> str:
     return f'{{ "{title}" = [{", ".join(members)}] }}'
 
 
-def navigation(contents: str, for_contributors: str) -> str:
+def navigation(contents: str) -> str:
     """The tabs of the site, as TOML: the contents, the guide, the reference, and the notes for contributors."""
-    for_users, _ = contents.split(f"\n## {CONTRIBUTORS}\n")
-    notes = section(CONTRIBUTORS, ['{ "Contents" = "contributors.md" }', *entries(for_contributors, "##")])
-    return ", ".join(['{ "Contents" = "index.md" }', *entries(for_users, "##"), notes])
+    return ", ".join(['{ "Contents" = "index.md" }', *entries(contents, "##")])
 
 
 def main() -> int:
@@ -126,8 +121,8 @@ def main() -> int:
         (PAGES / place).write_text(text, encoding="utf-8")
     for name, write in GENERATED.values():
         (PAGES / name).write_text(write(), encoding="utf-8")
-    contents = [(PAGES / name).read_text(encoding="utf-8") for name in ("index.md", "contributors.md")]
-    settings = SETTINGS.replace("NAVIGATION", navigation(*contents))
+    contents = (PAGES / "index.md").read_text(encoding="utf-8")
+    settings = SETTINGS.replace("NAVIGATION", navigation(contents))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--clean"], cwd=ROOT / "build", check=False

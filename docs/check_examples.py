@@ -30,7 +30,6 @@ GUIDES: Final = (
     "docs/schedules.md",
     "docs/workflows.md",
     "docs/hooks.md",
-    "docs/recipes.md",
     "docs/data-modelling.md",
     "docs/migrate.md",
     *(str(page.relative_to(ROOT)) for part in ("python", "tasks") for page in sorted(ROOT.glob(f"docs/{part}/*.md"))),

@@ -50,13 +50,13 @@ def test_times_fit_those_of_the_nodes():
 def test_members_are_learned_as_the_guarantees_say():
     """The probes of an idle watcher tell them in time, so it needs no further question."""
     assert "learns of new members every five seconds" in (DOCS / "guarantees.md").read_text()
-    assert "when its list is five seconds old" in (DOCS / "python/failover.md").read_text()
+    assert "when its list is five seconds old" in (DOCS / "python/details.md").read_text()
     assert times.IDLE_PROBE_S < times.REFRESH_S == CLIENT.leader_refresh_s == 5
 
 
 def test_manual_gives_the_times_after_which_a_node_is_left():
     """In the order of its table."""
-    section = (DOCS / "python/failover.md").read_text().partition("## A sick node")[2].partition("\n## ")[0]
+    section = (DOCS / "python/details.md").read_text().partition("## A sick node")[2].partition("\n#")[0]
     probes = (times.LIVELY_PROBE_S, times.QUESTION_S, times.IDLE_PROBE_S)
     of_calls = [times.SUSPECT_S, NOTICED_S + times.MOVE_CALLS_S, times.EXCUSE_S, CLIENT.attempt_timeout_s]
     of_watches = [times.SUSPECT_S, times.LAG_S, *(gap_s + times.MOVE_WATCHES_S for gap_s in probes)]

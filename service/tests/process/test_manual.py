@@ -44,9 +44,9 @@ def reader(tmp_path):
 
 # --- guides --------------------------------------------------------------------------------------------------------
 
-GUIDES = with_examples("urls-and-errors", "client", "queues", "recipes", "data-modelling", "migrate", "python/*")
+GUIDES = with_examples("urls-and-errors", "client", "queues", "data-modelling", "migrate", "python/*")
 TASK_GUIDES = with_examples("schedules", "workflows", "hooks", "tasks/*")
-ON_A_DIRECTORY = ["concepts.md", "tasks.md", "python/shell.md"]
+ON_A_DIRECTORY = ["concepts.md", "tasks.md", "command.md"]
 
 
 def follow(reader, text):
@@ -74,8 +74,9 @@ def test_guide_works_on_a_directory(reader, guide):
 
 @pytest.mark.fresh_interpreter
 def test_tests_of_the_page_on_testing_pass(reader):
-    """In a project without any configuration."""
-    examples = code(page("python/testing.md"), "py")
+    """In a project without any configuration. A block that names a file is run with its guide."""
+    text = page("python/testing.md") + page("python/details.md")
+    examples = [block.text for block in blocks(text, "py") if not block.file]
     reader.follow(Block("py", "\n".join(["# test_page.py", *examples])))
 
     assert f"{len(examples)} passed" in reader.type("python -m pytest -q --basetemp=nodes")

@@ -166,7 +166,11 @@ class AsyncChanges:
         return await self.next()
 
     async def next(self, timeout: Seconds | None = None) -> Change:  # noqa: ASYNC109 - the twin of `Changes.next`
-        """Wait for the next change. Raises TimeoutError after ``timeout`` seconds; the watch then stays usable."""
+        """
+        Wait for the next change. Raises TimeoutError after ``timeout`` seconds; the watch then stays usable.
+
+        The rules of `Changes.next` apply, but a closed watch raises StopAsyncIteration.
+        """
         wait_s = timeout_of(timeout)
         if not self._backlog.entries and not await self._wait(wait_s, asyncio.get_running_loop().time()):
             raise StopAsyncIteration

@@ -476,7 +476,19 @@ class Changes:
         return self.next()
 
     def next(self, timeout: Seconds | None = None) -> Change:
-        """Wait for the next change. Raises TimeoutError after ``timeout`` seconds; the watch then stays usable."""
+        """
+        Wait for the next change, for at most ``timeout`` seconds. None waits without a limit.
+
+        With a timeout of 0 or less, only a change that has reached this process is returned. A change that was just
+        committed may still be on its way.
+
+        Raises:
+            TimeoutError: No change came in time, also in an outage. A timeout loses no change, and costs no request.
+            StopIteration: The watch is closed, and has no change left. Catch this in a generator if another thread may
+                close the watch.
+            UnavailableError: An outage keeps a watch with ``initial`` from reading the existing keys. Call again.
+            ClientClosedError: The database is closed.
+        """
         changes, thread = self.changes, self._thread
         wait_s = timeout_of(timeout)
         began = thread.loop.time()

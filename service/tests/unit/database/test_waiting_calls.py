@@ -149,7 +149,7 @@ RAISES = {
     (observe, "start"): kvorum.UnavailableError,
     (watch, "start"): kvorum.UnavailableError,
 }
-"""The differences that docs/python/failover.md lists."""
+"""The differences that docs/python/details.md lists."""
 
 
 def set_trouble(site, trouble, *, on):

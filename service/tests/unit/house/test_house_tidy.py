@@ -252,11 +252,10 @@ def test_house_no_test_file_imports_another() -> None:
 
 
 def test_house_pages_are_listed() -> None:
-    """Every page of the manual is linked from the contents, or from the contents for contributors."""
+    """Every page of the manual is linked from the contents."""
     pages = [path for path in _files(".md") if path.startswith("docs/") and path != "docs/index.md"]
-    listed = _text("docs/index.md") + _text("docs/contributors.md")
+    listed = _text("docs/index.md")
 
-    assert "(contributors.md)" in _text("docs/index.md")
     assert [page for page in pages if f"({page.removeprefix('docs/')})" not in listed] == []
 
 
