@@ -79,7 +79,7 @@ def meanwhile(monkeypatch, write):
 
 def test_the_example_of_the_manual_counts_hits_and_misses(kvorum_db, capsys):
     """It prints what its comments say."""
-    example = code((ROOT / "docs" / "python" / "cache.md").read_text(encoding="utf-8"), "py")[0]
+    example = code((ROOT / "docs" / "cache-details.md").read_text(encoding="utf-8"), "py")[0]
     exec(example.replace('"file:./app-data"', "db"), {"db": kvorum_db})
     assert capsys.readouterr().out.splitlines() == re.findall(r"^print\(.*\)  # (.+)", example, re.MULTILINE)
 

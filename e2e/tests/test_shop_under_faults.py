@@ -1,4 +1,4 @@
-"""The shop of docs/shop, installed as docs/python/shop.md says, in namespaces of the scenario."""
+"""The shop of docs/shop, installed as its README says, in namespaces of the scenario."""
 
 from __future__ import annotations
 

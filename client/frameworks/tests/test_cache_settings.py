@@ -19,7 +19,8 @@ from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache, SessionStore
 from tests.support.markdown import code
 
-PAGE = (Path(__file__).parents[3] / "docs" / "python" / "django.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[3] / "docs"
+PAGES = "\n".join((DOCS / name).read_text(encoding="utf-8") for name in ("python/django.md", "cache-details.md"))
 SECRET = "redis://:invented-secret@cache:6379/1"
 
 
@@ -143,7 +144,7 @@ def test_a_refusal_names_the_setting_and_no_password(make, name):
 @pytest.mark.parametrize("library", ["environ", "django_cache_url"])
 def test_the_manual_takes_the_url_from_the_environment(library, monkeypatch):
     """The library still parses its own URLs."""
-    (example,) = [each for each in code(PAGE, "py") if f"import {library}" in each]
+    (example,) = [each for each in code(PAGES, "py") if f"import {library}" in each]
     url = "kvorums://host1:9090,host2:9090/shop?timeout=3"
     for given, kind in ((url, "KvorumCache"), ("redis://host:6379/1", "RedisCache")):
         monkeypatch.setenv("CACHE_URL", given)

@@ -111,10 +111,9 @@ globals().update(flask_caching_tests())
 
 def test_the_settings_of_the_manual_give_a_budget_that_spares_sessions():
     """Flask-Session's keys begin with ``session:``."""
-    page, made = Path(__file__).parents[3] / "docs" / "python" / "cache.md", {"__name__": "shop"}
-    exec(
-        code(page.read_text(encoding="utf-8"), "py")[1].replace("file:./app-data", URL).replace("100_000,", "5,"), made
-    )
+    page, made = Path(__file__).parents[3] / "docs" / "cache-details.md", {"__name__": "shop"}
+    (example,) = code(page.read_text(encoding="utf-8"), "py", "from flask import")
+    exec(example.replace("file:./app-data", URL).replace("100_000,", "5,"), made)
     cache, keys = made["cache"], ["session:ana", *map(str, range(20))]
     assert all(cache.set(key, 1) for key in keys)
     assert [key for key in keys if cache.has(key)] == ["session:ana", *keys[-5:]]

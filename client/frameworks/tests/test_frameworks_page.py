@@ -13,8 +13,8 @@ from tests.support.markdown import code
 PAGES = Path(__file__).parents[3] / "docs" / "python"
 
 
-def examples(page):
-    return code((PAGES / page).read_text(encoding="utf-8"), "py")
+def examples(page, start=""):
+    return code((PAGES / page).read_text(encoding="utf-8"), "py", start)
 
 
 def run(example, url, capsys):
@@ -29,7 +29,7 @@ def run(example, url, capsys):
 def test_the_settings_for_django_give_a_cache_that_counts(url, capsys):
     """The last example runs with the settings of the first."""
     settings, *_, use = examples("django.md")
-    made = run(settings, url, capsys)
+    made = run("INSTALLED_APPS = []\n" + settings.replace("kvorum://localhost/shop?timeout=3", url), url, capsys)
     assert made["CACHES"]["default"]["BACKEND"] == f"{made['SESSION_ENGINE']}.KvorumCache"
     assert made["SESSION_ENGINE"] == KvorumCache.__module__
     with override_settings(CACHES=made["CACHES"]):
@@ -38,20 +38,20 @@ def test_the_settings_for_django_give_a_cache_that_counts(url, capsys):
 
 def test_the_graph_keeps_its_latest_checkpoint(url, capsys):
     """The example prunes the others."""
-    (example,) = examples("langgraph.md")
+    (example,) = examples("../frameworks.md", "from langgraph")
     (kept,) = run(example, url, capsys)["saver"].list(None)
     assert [message.content for message in kept.checkpoint["channel_values"]["messages"]] == ["hi", "hello"]
 
 
 def test_fastmcp_takes_the_store(url, capsys):
     """The example makes a server."""
-    (example,) = examples("fastmcp.md")
+    (example,) = examples("../frameworks.md", "from fastmcp")
     assert run(example, url, capsys)["mcp"].name == "shop"
 
 
 def test_the_limiter_reaches_its_storage(url, capsys):
     """Flask-Limiter connects when it gets its app."""
-    (example,) = examples("limits.md")
+    (example,) = examples("../frameworks.md", "from flask_limiter")
     limiter = run(example, url, capsys)["limiter"]
     limiter.init_app(Flask("shop"))
     assert limiter.storage.check()

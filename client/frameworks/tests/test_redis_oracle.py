@@ -1,4 +1,4 @@
-"""The caches answer as Redis's back ends do, except where the table in docs/frameworks.md says otherwise."""
+"""The caches answer as Redis's back ends do, except where the table in docs/cache-details.md says otherwise."""
 
 import shutil
 import subprocess
@@ -31,7 +31,7 @@ from tests.support.tools import skip_without
 
 pytestmark = pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning", "ignore:Float timeouts")
 
-PAGE = (Path(__file__).parents[3] / "docs" / "frameworks.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[3] / "docs" / "cache-details.md").read_text(encoding="utf-8")
 KINDS = {
     "durable": {"django": {}, "flask": {}},
     "in memory": {"django": {"IN_MEMORY": True}, "flask": {"in_memory": True}},

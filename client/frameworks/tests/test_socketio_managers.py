@@ -22,7 +22,8 @@ from kvorum_client.backends.socketio import AsyncKvorumManager, KvorumManager
 from tests.support.markdown import code
 
 PAGE = (Path(__file__).parents[3] / "docs/python/websockets.md").read_text()
-SETTINGS, SENDING, FLASK, EMITTING = code(PAGE, "py")
+SENDING, FLASK, EMITTING = code(PAGE, "py")
+(SETTINGS,) = code((Path(__file__).parents[3] / "docs/python/django.md").read_text(), "py", "# settings.py")
 PAGE_URL = "kvorum://localhost/guide"
 WAIT_S = 60
 
@@ -85,8 +86,8 @@ async def test_the_flask_examples(cluster, mode):
 
 
 def test_the_channels_examples():
-    """With the page's own settings."""
-    exec(SETTINGS.replace(PAGE_URL, "memory:"), settings := {})
+    """With the settings of the page on Django."""
+    exec(SETTINGS.replace("kvorum://localhost/shop", "memory:"), settings := {"INSTALLED_APPS": []})
     with in_memory(), override_settings(CHANNEL_LAYERS=settings["CHANNEL_LAYERS"]):
         layer = get_channel_layer()
         async_to_sync(layer.group_add)("news", channel := async_to_sync(layer.new_channel)())

@@ -144,7 +144,12 @@ class KvorumCache(BaseCache):
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        """Return a dict of the keys that exist and their values, from one snapshot."""
+        """
+        Return a dict of the keys that exist and their values.
+
+        The durable cache reads one snapshot. The memory cache does so only for up to 250 keys and 1 MiB of values,
+        and reads sessions separately.
+        """
         keys = [*keys]
         found = self._entries.get_many([self._key(key, version) for key in keys])
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
@@ -281,7 +286,7 @@ class KvorumCache(BaseCache):
         return await sync_to_async(self.has_key)(key, version)
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        """Return a dict of the keys that exist and their values, from one snapshot. Async version of `get_many`."""
+        """Return a dict of the keys that exist and their values. Async version of `get_many`."""
         return await sync_to_async(self.get_many)(keys, version)
 
     async def aset_many(

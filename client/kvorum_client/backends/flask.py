@@ -137,7 +137,12 @@ class KvorumCache(BaseCache):
         return self.serializer.loads(value) if value else None  # empty: it could not be pickled
 
     def get_many(self, *keys: Any) -> list[Any]:
-        """Return the values of keys, from one snapshot."""
+        """
+        Return the values of keys.
+
+        The durable cache reads one snapshot. The memory cache does so only for up to 250 keys and 1 MiB of values,
+        and reads sessions separately.
+        """
         found = self._entries.get_many([_name(key) for key in keys])
         return [self._loaded(value) for value in found]
 

@@ -44,12 +44,12 @@ def test_example_has_the_settings_of_the_manual():
     """So `make website` tries the manual's settings."""
     example = settings_with({"KVORUM_URL": "kvorum://localhost/shop", "SHOP_SECRET_KEY": "any"})
 
-    assert stores(example) == stores(settings_of("docs/switch-redis-off.md"))
+    assert stores(example) == stores(settings_of("docs/python/django.md"))
 
 
 def test_readme_has_the_settings_of_the_manual():
     """The README leaves out only the timeout and the cache's budget."""
-    manual = settings_of("docs/switch-redis-off.md")
+    manual = settings_of("docs/python/django.md")
     cache, layer = manual["CACHES"]["default"], manual["CHANNEL_LAYERS"]["default"]
     cache["LOCATION"] = layer["CONFIG"]["url"] = manual["KVORUM"].partition("?")[0]
     del cache["OPTIONS"]["MAX_BYTES"]

@@ -82,11 +82,11 @@ def test_tests_of_the_page_on_testing_pass(reader):
     assert f"{len(examples)} passed" in reader.type("python -m pytest -q --basetemp=nodes")
 
 
-@pytest.mark.parametrize(("library", "guide"), [("redis-py", "migrate.md"), ("python-etcd3", "python/from-etcd.md")])
-def test_what_stands_beside_the_calls_of_another_library_runs(library, guide):
+@pytest.mark.parametrize("library", ["redis-py", "python-etcd3"])
+def test_what_stands_beside_the_calls_of_another_library_runs(library):
     """Each line of its table, one after the other on the same data, with the functions that stand below."""
-    _, _, section = page(guide).partition(f"## From {library}\n")
-    lines = re.findall(r"^\| .* \| `([^`|]+)` \|$", section.partition("\n## ")[0], re.MULTILINE)
+    section = page("migrate.md").partition(f"## From {library}\n")[2].partition("\n## ")[0]
+    lines = re.findall(r"^\| .* \| `([^`|]+)` \|$", section, re.MULTILINE)
     assert len(lines) > 8
     with kvorum.connect("memory:") as db:
         known = {}

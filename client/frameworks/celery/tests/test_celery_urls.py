@@ -260,7 +260,7 @@ def test_fixture_kvorum_backends_keeps_messages_and_results_in_memory(url, reque
 
 def test_kombu_alone_runs_the_example_of_the_manual():
     """In a new process, where nothing else has loaded kombu's entry points."""
-    page = (Path(__file__).parents[4] / "docs" / "celery.md").read_text()
+    page = (Path(__file__).parents[4] / "docs" / "frameworks.md").read_text()
     example = page.partition("## kombu without Celery")[2].split("```")[1].removeprefix("py")
     program = example.replace("kvorum://localhost/shop", "kvorum+memory://") + "print(message.payload)"
     assert python("-c", program) == "{'order': 7}"

@@ -1,4 +1,4 @@
-"""The settings of the page "Switch Redis off", with only their URL changed. Each site is a process of its own."""
+"""The settings of the pages on Django and Flask, with only their URL changed. Each site is a process of its own."""
 
 import os
 import re
@@ -14,7 +14,10 @@ from kvorum.testing import LocalCluster
 from kvorum_client.tuples import pack
 from tests.support.markdown import code
 
-PAGE = (Path(__file__).parents[4] / "docs" / "switch-redis-off.md").read_text(encoding="utf-8")
+PAGES = "\n".join(
+    (Path(__file__).parents[4] / "docs" / name).read_text(encoding="utf-8")
+    for name in ("switch-redis-off.md", "python/django.md", "python/flask.md")
+)
 
 DJANGO = """
 import django, importlib, unittest
@@ -93,7 +96,7 @@ def node(tmp_path_factory):
 def run(folder, url, test, *arguments):
     """Returns the cookies that the site's test has printed."""
     for name, start in {"settings.py": "SECRET_KEY = 'test'\nINSTALLED_APPS = []\n", "app.py": ""}.items():
-        (block,) = code(PAGE, "py", f"# {name}")
+        (block,) = code(PAGES, "py", f"# {name}")
         (folder / name).write_text(start + block.replace("kvorum://localhost/shop", url))
     (folder / "test_site.py").write_text(test)
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CELERY_")}
@@ -137,7 +140,7 @@ def test_every_part_keeps_its_data_in_the_cluster(node, tmp_path, test, command,
 def test_the_settings_for_tests_leave_the_cluster_alone(node, tmp_path, test, command):
     """The same tests pass in memory."""
     url = f"{node.url}/{tmp_path.name}"
-    (tmp_path / "pytest.ini").write_text(*code(PAGE, "ini"))
+    (tmp_path / "pytest.ini").write_text(*code(PAGES, "ini"))
 
     assert run(tmp_path, url, test, *command.split())
 

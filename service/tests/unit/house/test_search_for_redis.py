@@ -31,6 +31,8 @@ OBSTACLES = [
     "cache.set(key, 1, xx=True)",
     "dockerize -wait tcp://redis:6379",
     "from django_redis.exceptions import ConnectionInterrupted",
+    "    status = cache.add(lock_id, oid, LOCK_EXPIRE)",
+    'if await caches["locks"].aadd(name, 1):',
 ]
 HARMLESS = [
     'CELERY_BROKER_URL = os.environ.get("REDIS_URL", "redis://localhost:6379/0")',
@@ -40,6 +42,7 @@ HARMLESS = [
     "Redistributions in binary form must reproduce the above copyright notice.",
     "# The page comes from Redis if it was rendered before.",
     "import arquitect",
+    "cart.add(item)",
     "cache.delete_pattern('user:*')",
 ]
 
