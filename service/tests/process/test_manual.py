@@ -45,7 +45,7 @@ def reader(tmp_path):
 # --- guides --------------------------------------------------------------------------------------------------------
 
 GUIDES = with_examples("urls-and-errors", "client", "queues", "data-modelling", "migrate", "python/*")
-TASK_GUIDES = with_examples("schedules", "workflows", "hooks", "tasks/*")
+TASK_GUIDES = with_examples("tasks", "schedules", "workflows", "hooks", "tasks/*")
 ON_A_DIRECTORY = ["concepts.md", "tasks.md", "command.md"]
 
 
@@ -55,7 +55,7 @@ def follow(reader, text):
     reader.follow(*examples)
 
 
-@pytest.mark.parametrize("guide", [guide for guide in GUIDES + TASK_GUIDES if guide not in ON_A_DIRECTORY])
+@pytest.mark.parametrize("guide", [guide for guide in GUIDES if guide not in ON_A_DIRECTORY] + TASK_GUIDES)
 async def test_guide_works_on_a_node(make_cluster, reader, guide):
     """The guides on tasks get the node in place of their directory, so that no process has to start an engine."""
     node = await make_cluster(1).alone().serve()
