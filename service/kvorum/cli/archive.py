@@ -110,10 +110,7 @@ def archive(
     Copy the log to DEST/ continuously, for point-in-time recovery.
 
     The archiver also takes the backups from which a recovery starts. If the nodes or the object store are down, the
-    archiver waits. On SIGTERM or Ctrl-C, it stores all writes that were acknowledged until then. If it needs a
-    backup for that, the backup gets ten more seconds.
-
-    An --every above 20m counts as 20m. The archiver logs to stderr, as JSON with -o json.
+    archiver waits. On SIGTERM or Ctrl-C, it stores all writes that were acknowledged until then.
     """
     try:
         every_s = read_duration(every, "--every").total_seconds()
