@@ -36,9 +36,9 @@ CASES = {
     "a single node": ([said(0, size=1)], [], []),
     "a Service that leads to a follower": ([said(2, SERVICE)], [], [A]),
     "the same, after the leader was dialled": ([said(2, SERVICE), said(0)], [SERVICE], []),
-    "a Service that leads to the leader": ([said(0, SERVICE)], [], [B]),
-    "two ways to one follower": ([said(0, size=5), said(1, size=5), said(1, SERVICE, size=5)], [], [C]),
-    "a learner": ([said(0, size=4, voters=3), said(3, size=4, voters=3)], [], [B]),
+    "a Service that leads to the leader": ([said(0, SERVICE)], [], [B, C]),
+    "two ways to one follower": ([said(0, size=5), said(1, size=5), said(1, SERVICE, size=5)], [], [C, D, E]),
+    "a learner": ([said(0, size=4, voters=3), said(3, size=4, voters=3)], [], [B, C]),
     "a sick follower": ([said(0), said(1, aside=True), said(2)], [C], []),
     "an old follower": ([said(0), said(1, is_old=True), said(2)], [C], []),
     "an old leader": ([said(0, is_old=True), said(1), said(2)], [], []),
@@ -48,10 +48,13 @@ CASES = {
 
 @pytest.mark.parametrize(("statuses", "witnesses", "dialled"), CASES.values(), ids=CASES)
 def test_as_few_followers_as_a_quorum_needs(statuses, witnesses, dialled):
-    """Nothing is dialled that cannot help."""
-    choice = choose(knowing(*statuses), 0)
+    """Nothing is dialled that cannot help. Programs spread over the followers."""
+    topology = knowing(*statuses)
+    choices = [choose(topology, 0) for _ in range(20)]
 
-    assert ([*choice.marks], choice.wanted) == (witnesses, dialled)
+    assert {tuple(choice.marks) for choice in choices} == {tuple(witnesses)}
+    assert sorted({address for choice in choices for address in choice.wanted}) == dialled
+    assert all(len(choice.wanted) <= 1 for choice in choices)
 
 
 def test_dismissed_witness_returns_only_in_need_and_with_a_new_status():
@@ -71,7 +74,7 @@ def test_overloaded_cluster_gets_no_dial_for_a_witness():
     topology = knowing(said(0, SERVICE))
     topology.overloaded(until=2)
 
-    assert [choose(topology, now).wanted for now in (1, 2)] == [[], [B]]
+    assert [len(choose(topology, now).wanted) for now in (1, 2)] == [0, 1]
 
 
 def test_mark_is_not_printed_with_a_status():

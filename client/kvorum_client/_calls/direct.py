@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here
+from kvorum_client._base.retry import Retry, rule_of
 from kvorum_client._calls._writers import for_this_thread
 from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
 from kvorum_client._calls.prepared import END, string, u32
@@ -44,6 +45,13 @@ _LATE_PAUSE_S: Final = 1.0
 
 def _needs_round(fields: dict[str, object]) -> bool:
     return fields.get("consistency") in {None, "read_index"} and fields.get("read_version") is None
+
+
+def _did_nothing(reply: Any) -> bool:
+    """Whether a node has said that it has not done a write of the cache. That needs no witness."""
+    if reply is None:
+        return False
+    return reply.new_epoch is not None if reply.success else rule_of(reply.error_code).write is not Retry.UNKNOWN
 
 
 class DirectCaller(Caller):
@@ -245,7 +253,8 @@ class DirectCaller(Caller):
             sent.line.drop()  # this caller cannot wait for the line's loop
             fields.may_be_done = True
             return await self.call(name, fields, retry_unknown=True, fenced=False)
-        fields.may_be_done = sent.is_void
+        if not _did_nothing(self._methods[name][0].take(bytes(sent.line.received), sent.sequence)):
+            fields.may_be_done = sent.is_void
         return host.call(self._go_on(host, name, fields, sent, sent.at + self.settings.timeout_s, at_leader=True))
 
     def _refusal(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Exception:

@@ -104,9 +104,11 @@ class Witnesses:
 
     def dismiss(self, question: Sent) -> None:
         """On the loop: take back the line of a witness that has failed, and choose another witness."""
+        line, pool = question.line, question.pool
+        has_new_mark = bool(line.received) and line.connection.node_id == pool.address.node_id
         question.discard(_METHOD)
         self.credit_s = times.WITNESS_S
-        self.nodes.dismiss(question.pool)
+        self.nodes.dismiss(pool, has_new_mark=has_new_mark)
 
 
 class Round:

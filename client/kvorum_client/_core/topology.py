@@ -93,7 +93,7 @@ class Topology:
         self, given: Collection[str], random: Random, *, refresh_s: float, interval_s: float, spread: bool = False
     ) -> None:
         self.refresh_s, self.interval_s, self._spread = refresh_s, interval_s, spread
-        self._random, self.lateness = random, Lateness()
+        self.random, self.lateness = random, Lateness()
         self.addresses = {endpoint: Address(endpoint, True, random, self.lateness) for endpoint in given}
         self.nodes: dict[int | None, Node] = {}
         """By their ids. None stands for a node that has not greeted, and has no entry."""
@@ -168,7 +168,7 @@ class Topology:
 
     def discovered(self, endpoint: str) -> Address:
         """A node has named a new address."""
-        self.addresses[endpoint] = Address(endpoint, False, self._random, self.lateness)
+        self.addresses[endpoint] = Address(endpoint, False, self.random, self.lateness)
         self._set_members(self.members)
         return self.addresses[endpoint]
 

@@ -62,6 +62,7 @@ def _ways(topology: Topology, fit: dict[str, NodeStatus], followers: _Addresses)
 def _next_follower(topology: Topology, followers: _Addresses, ways: _Addresses) -> list[str]:
     """One follower's own address. A follower that the client has not met comes first: the other may have failed."""
     new = [node_id for node_id, own in followers.items() if node_id not in ways and own not in topology.addresses]
+    topology.random.shuffle(new)
     return [followers[min(new, key=topology.nodes.__contains__)]] if new else []
 
 

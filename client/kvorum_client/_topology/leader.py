@@ -174,9 +174,11 @@ class LeaderTracker:
         self._wants_witnesses = True
         self._step()
 
-    def dismiss(self, witness: NodePool) -> None:
-        """A witness was late, or has given another mark."""
-        witness.address.dismissed_at = asyncio.get_running_loop().time()
+    def dismiss(self, witness: NodePool, *, has_new_mark: bool) -> None:
+        """A witness has failed. A new mark tells of an election, so all nodes are asked."""
+        witness.address.dismissed_at = now = asyncio.get_running_loop().time()
+        if has_new_mark:
+            self.topology.look(now, troubled=False)
         self._step()
 
     def look_around(self) -> None:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kvorum.thrift.settings import ThriftSettings
     from kvorum_idl.readers import Reader
 
-LONE_METHODS: Final = ("cacheGet", "cacheWrite", "witness")
+LONE_METHODS: Final = ("get", "cacheGet", "cacheWrite", "witness")
 """Callers usually wait for each of these calls, and a node usually has the reply at hand."""
 
 NAME_START: Final = slice(7, 9)

@@ -1,5 +1,9 @@
 """A blocking caller asks the leader and a follower at once, on real nodes that freeze."""
 
+import math
+import subprocess
+import sys
+
 import pytest
 
 import kvorum
@@ -36,6 +40,8 @@ def cluster(request, tmp_path, monkeypatch):
     """A busy machine must not look like a late node."""
     monkeypatch.setattr(times, "WITNESS_S", 0.3)
     monkeypatch.setattr(line, "PATIENCE_S", 0.3)
+    monkeypatch.setattr(line, "LEND_S", 10_000)
+    monkeypatch.setattr(witnesses, "CROWDED", math.inf)
     with LocalCluster(tmp_path, size=getattr(request, "param", 3)) as made:
         made.start()
         made.leader()
@@ -79,3 +85,15 @@ def test_no_read_is_old_while_each_node_freezes_in_turn(cluster):
                 assert reader.get("k") == number
             node.resume()
             assert reader.get("k") == number
+
+
+@pytest.mark.extended
+def test_first_write_after_a_handover_is_stored(cluster):
+    """The witness has a new mark, but the former leader says that it has done nothing."""
+    with kvorum.connect(cluster.url) as db:
+        cache, former = Cache(db, in_memory=True), cluster.leader()
+        until_witnessed(cluster, lambda: cache.set("k", 1))
+        subprocess.run([sys.executable, "-m", "kvorum", "leader", "move", "--endpoints", former.endpoint], check=True)
+        assert cluster.leader() is not former
+
+        assert [cache.set("k", 2), cache.get("k")] == [True, 2]

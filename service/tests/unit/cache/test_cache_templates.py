@@ -115,3 +115,11 @@ def test_late_reply_costs_one_repeated_read_and_no_connection(quick, monkeypatch
     assert [cache.set("k", 2), cache.get("k")] == [True, 2]
     assert tries == [None]
     assert not any(each.retired for each in connections)
+
+
+def test_text_of_a_serializer_is_stored_as_bytes(quick):
+    """Flask takes `json` as a serializer."""
+    entries = quick[0]._entries
+
+    assert entries.set(("a",), '"\u00e9"', math.inf)
+    assert entries.get(("a",)) == '"\u00e9"'.encode()

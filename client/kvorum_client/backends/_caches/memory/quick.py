@@ -66,7 +66,7 @@ class MemoryCache(BlockingCache):
     ) -> Any:
         """Gives the fields of `Written`, or None if nothing was sent."""
         memory, keys = self._memory, _quick_keys(names)
-        if not keys or until <= wall():
+        if not keys or until <= wall() or str in map(type, values):  # a serializer of Flask may give text
             return None
         change = Change(kind, keys, values, _ttl_ms(until), delta)
         try:
