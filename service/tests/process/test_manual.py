@@ -117,7 +117,7 @@ ELSEWHERE = re.compile(r"\s*(make|docker|kubectl|helm|export PATH=)")
 """Blocks that need Kubernetes, call this very test, or say where the commands are."""
 SERVE = re.compile(r"^.*\bkvorum serve\b.*&$", re.MULTILINE)
 STARTED = """
-started() { until [ $(cat output* node?.log | grep -c '"event": "started"') -ge $1 ]; do sleep 0.1; done; }
+started() { until [ $(cat output* *.log | grep -c '"event": "started"') -ge $1 ]; do sleep 0.1; done; }
 """
 """A person is slower than any node; a busy machine is not."""
 COMMANDS_MIN = 20
@@ -163,7 +163,7 @@ def test_readme_and_the_pages_for_operators_work(reader):
 
     reader.follow(*(step._replace(text=text) for step, text in zip(steps, script.split("\0"), strict=True)))
 
-    assert "Traceback" not in "".join([*reader.printed, reader.type("cat node?.log")])
+    assert "Traceback" not in "".join([*reader.printed, reader.type("cat *.log")])
 
 
 # --- the tutorial --------------------------------------------------------------------------------------------------
