@@ -100,6 +100,7 @@ REQUESTS: list[tuple[str, dict[str, Any], set[str]]] = [
     ("getClusterHealth", {}, EVERYBODY),
     ("getNodeInfo", {}, EVERYBODY),
     ("getStatus", {}, EVERYBODY),
+    ("witness", {}, EVERYBODY),
     ("ping", {}, EVERYBODY),
     ("authenticate", {"token": "kvorum_wrong"}, set()),
 ]
