@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 ROUNDS_BEFORE_DIAL: Final = 32
 """A program looks for witnesses after it has waited for so many rounds. Fewer would not pay for a connection."""
 
-CROWDED: Final = 12
-"""If calls take so many times as long as the fastest, they mostly wait in queues. Then shared rounds cost less."""
+CROWDED_S: Final = 0.002
+"""If calls take this much longer than two of the fastest, they mostly wait in queues. Then shared rounds cost less."""
 
 FASTEST_FADES: Final = 1.001
 """With each call. The way to the leader may have become longer."""
@@ -78,7 +78,7 @@ class Witnesses:
         """The leader has answered a call after this time."""
         self._usual_s += (took_s - self._usual_s) / times.LATENCY_CALLS
         self._fastest_s = min(self._fastest_s * FASTEST_FADES, took_s)
-        self._is_crowded = self._usual_s > CROWDED * self._fastest_s > 0
+        self._is_crowded = self._usual_s > 2 * self._fastest_s + CROWDED_S
 
     def missed(self, line: Line, now: float) -> None:
         """A call on this line was answered in time, but after the leader's round."""

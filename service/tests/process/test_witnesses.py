@@ -41,7 +41,7 @@ def cluster(request, tmp_path, monkeypatch):
     monkeypatch.setattr(times, "WITNESS_S", 0.3)
     monkeypatch.setattr(line, "PATIENCE_S", 0.3)
     monkeypatch.setattr(line, "LEND_S", 10_000)
-    monkeypatch.setattr(witnesses, "CROWDED", math.inf)
+    monkeypatch.setattr(witnesses, "CROWDED_S", math.inf)
     with LocalCluster(tmp_path, size=getattr(request, "param", 3)) as made:
         made.start()
         made.leader()
