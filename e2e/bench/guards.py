@@ -57,9 +57,9 @@ CELERY_REQUESTS: Final = _ceiling(12.3)
 
 # cache-speed: the memory cache's rates as multiples of Redis's, and its CPU time as a share of the durable cache's
 CACHE_RATES: Final = {
-    "page": _floor(0.55),  # to 0.70
-    "reading-page": _floor(0.46),  # to 0.83
-    "page-many": _floor(0.51),  # to 0.58
+    "page": _floor(0.60),  # to 0.88
+    "reading-page": _floor(0.76),  # to 0.93
+    "page-many": _floor(0.59),  # to 0.85
     "get": _floor(1.11),  # to 1.38
     "set-2k": _floor(0.33),  # to 0.38
     "set-100k": _floor(0.25),  # to 0.46
