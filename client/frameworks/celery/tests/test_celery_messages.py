@@ -199,7 +199,7 @@ def test_a_consumer_whose_keys_were_cleared_is_still_outlived(connect, url):
     until(partial(take, connect()), "return")
 
 
-@pytest.mark.parametrize("lease", [0, math.nan, 1e9, "30s"])
+@pytest.mark.parametrize("lease", [0, math.nan, 1e9, "2000w", "soon"])
 def test_an_impossible_lease_is_refused(connect, lease):
     """A worker would otherwise look ready, and take nothing."""
     with pytest.raises(ValueError, match="a second to a year"):
