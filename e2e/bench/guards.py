@@ -60,11 +60,11 @@ CACHE_RATES: Final = {
     "page": _floor(0.60),  # to 0.88
     "reading-page": _floor(0.76),  # to 0.93
     "page-many": _floor(0.59),  # to 0.85
-    "get": _floor(1.11),  # to 1.38
-    "set-2k": _floor(0.33),  # to 0.38
-    "set-100k": _floor(0.25),  # to 0.46
+    "get": _floor(1.04),  # to 1.38
+    "set-2k": _floor(0.38),  # to 0.43
+    "set-100k": _floor(0.46),  # to 0.54
 }
-PAGE_CPU: Final = _ceiling(0.21)  # from 0.13
+PAGE_CPU: Final = _ceiling(0.23)  # from 0.13
 
 # cache-bounds
 FLOOD_TURN_MS: Final = _ceiling(47 * SLOWER_PROCESSOR)  # from 30

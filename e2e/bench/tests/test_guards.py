@@ -26,6 +26,7 @@ PUBLISHED = [
     (guards.CELERY_REQUESTS, "Celery", "requests for a task among eight idle workers", [1], 1.5),
     (guards.CACHE_RATES["page"], "The cache", "a page", [1, 2], 2),
     (guards.CACHE_RATES["reading-page"], "The cache", "a page that only reads", [1, 2], 2.5),  # it varies most
+    (guards.CACHE_RATES["page-many"], "The cache", "a page with `get_many` and `set_many`", [1, 2], 2),
     (guards.CACHE_RATES["get"], "The cache", "`get` of 2 kB", [1, 2], 2),
     (guards.CACHE_RATES["set-2k"], "The cache", "`set` of 2 kB", [1, 2], 2),
     (guards.CACHE_RATES["set-100k"], "The cache", "`set` of 100 kB", [1, 2], 2),
