@@ -30,7 +30,7 @@ async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
 
     await asyncio.gather(*(work(db) for db, _ in programs))
     assert sum(len(counter.methods) for _, counter in programs) < 12 * wins.total()
-    assert 2 <= min(wins.values()) <= max(wins.values()) <= 10
+    assert 2 <= min(wins.values()) <= max(wins.values()) <= wins.total() / 8  # in 100 runs, the best won 7 to 21 of 199
 
     db, _ = programs[0]
     assert await db.get("n") == wins.total()
