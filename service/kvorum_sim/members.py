@@ -7,7 +7,7 @@ Only one fault that costs a vote happens at a time: a second one could cost the 
 from __future__ import annotations
 
 import asyncio
-from itertools import combinations
+from itertools import permutations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cluster.changes import Action, Change
@@ -145,12 +145,18 @@ def _unharmed(world: World) -> bool:
     return (
         len(world.alive) == len(world.node_ids)
         and not (world.loss or world.lateness or world.duplication or world.expected_failures)
-        and all(world.network.passes(one, other) for one, other in combinations(world.node_ids, 2))
+        and _all_linked(world)
         and all(
             process.consensus.standing.is_participating and not process.consensus.standing.stopping
             for process in world.alive
         )
     )
+
+
+def _all_linked(world: World) -> bool:
+    """Whether each node's reports reach every peer. A link can stay down for a while after its fault has ended."""
+    network = world.network
+    return all(network.passes(*pair) and network.is_linked(*pair) for pair in permutations(world.node_ids, 2))
 
 
 def _trusted(world: World, node_id: NodeId) -> bool:

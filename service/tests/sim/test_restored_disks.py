@@ -8,6 +8,7 @@ import pytest
 
 from kvorum.cluster.changes import Action
 from kvorum_sim.probes import Probe
+from kvorum_sim.scenario import examine
 from kvorum_sim.world import World
 from tests.support.worlds import held, made, serving, settled, votes, written
 
@@ -177,3 +178,11 @@ def test_voter_on_a_copy_from_its_time_as_a_learner_elects_nobody_who_lacks_its_
         assert world.leader() is None
 
     world.run(story())
+
+
+@pytest.mark.extended
+def test_simulator_rolls_no_disk_back_while_a_peer_has_not_heard_its_node():
+    """Refusals keep one link down from before the copy. The peer at its end could not know the copy for an old one."""
+    verdict = examine(90_000_147, algorithm="paxos")
+
+    assert verdict.verdict == "counted", verdict.reason
