@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import math
 import multiprocessing
 import os
 import resource
@@ -38,13 +39,13 @@ if TYPE_CHECKING:
     from kvorum_sim.seeded_bugs.mutation import Bug
 
 LAYER_S: Final = {"transcripts": 5.0, "cores": 6.0, "stories": 60.0, "tests": 60.0}
-"""Processor seconds for one bug in each layer; work that has begun is finished."""
+"""Processor seconds for one bug in each layer before the next layer has its turn; work that has begun is finished."""
 
 ALSO_S: Final = {"transcripts": 5.0, "cores": 3.0, "stories": 4.0, "tests": 0.0}
 """The same after another layer has caught the bug."""
 
 BUG_WALL_S: Final = 600.0
-"""A process that takes longer than this is ended. Normally the limits above end it much earlier."""
+"""A process that takes longer than this is ended."""
 
 
 @dataclass(slots=True)
@@ -94,8 +95,20 @@ def hunt(bug: Bug, *, all_layers: bool = False, algorithm: str = DEFAULT) -> Res
             catch, result.tried[layer] = search(works, budget_s)
             if catch is not None:
                 result.catches.append(catch)
+        if not result.caught:
+            _finish_search(result, plan(bug, algorithm))
     result.seconds = time.process_time() - started
     return result
+
+
+def _finish_search(result: Result, layers: list[tuple[str, list[Work]]]) -> None:
+    """Do the work that the budgets have cut off, so that no bug survives because the machine is slow."""
+    for layer, works in layers:
+        catch, done = search(works[result.tried[layer] :], math.inf)
+        result.tried[layer] += done
+        if catch is not None:
+            result.catches.append(catch)
+            return
 
 
 def _hunt_and_tell(bug: Bug, answer: Connection, *, all_layers: bool, algorithm: str) -> None:

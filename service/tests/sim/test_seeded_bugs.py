@@ -14,7 +14,7 @@ from kvorum.core.cluster import Configuration, Member
 from kvorum.raft.state import RaftState
 from kvorum_sim.seeded_bugs import layers, raftos
 from kvorum_sim.seeded_bugs.bugs import BUGS
-from kvorum_sim.seeded_bugs.campaign import Result, hunt, hunt_all, report
+from kvorum_sim.seeded_bugs.campaign import LAYER_S, Result, hunt, hunt_all, report
 from kvorum_sim.seeded_bugs.layers import Work, look, without_places
 from kvorum_sim.seeded_bugs.mutation import Bug, StaleBugError, edit
 from kvorum_sim.seeded_bugs.page import render
@@ -112,6 +112,17 @@ def test_bug_of_the_core_is_caught_by_a_transcript(name: str) -> None:
 
     assert [catch.work.layer for catch in result.catches] == ["transcripts"]
     assert look(result.catches[0].work) is None
+
+
+def test_no_bug_survives_because_the_machine_is_slow(monkeypatch):
+    """The budget ends after the first transcript, and a later one notices the bug."""
+    monkeypatch.setitem(LAYER_S, "transcripts", 1e-9)
+    monkeypatch.setattr("kvorum_sim.seeded_bugs.campaign.plan", lambda *_: [("transcripts", layers.transcripts())])
+
+    result = hunt(BY_NAME["figure 8"])
+
+    assert result.caught
+    assert result.tried["transcripts"] > 1
 
 
 def test_bug_is_caught_by_a_story_in_a_process_of_its_own() -> None:
