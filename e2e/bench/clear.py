@@ -5,9 +5,13 @@ Starts three fresh nodes and writes `--keys` keys. From then on there are two st
 reads of other keys, and a reader that looks for keys in the deleted range. After `--before` seconds one commit deletes
 all keys. Everything goes on for `--after` seconds, in which the space is given back. Each request is due at a fixed
 moment and its latency counts from there, so a pause shows in full.
+
+Within the limit, no request waits for an earlier one. A sweep slows every call a little, and behind a few connections
+those delays would add up to a pause that no node has made.
 """
 
 import asyncio
+import math
 import threading
 import time
 
@@ -22,6 +26,7 @@ SMALL_SHARE = 0.5
 """The space is given back once the store is smaller than this share of what it was."""
 LOADS = ("put", "get")
 RANGE_READ = "range"
+RANGE_READS_PER_S = 50
 
 
 class Clear:
@@ -49,7 +54,8 @@ class Clear:
             print(
                 f"{options.keys:,} keys written in {time.monotonic() - began:.0f} s; {full / MIB:,.0f} MiB", flush=True
             )
-            load = ("--space", "10000", "--connections", "4", "--value-bytes", "100")
+            connections = math.ceil(options.rate * options.limit / 1000)
+            load = ("--space", "10000", "--connections", str(connections), "--value-bytes", "100")
             self._generator.run(self._cluster, [self._cluster.leader], "--work", "put", *load, "--preload", seconds=1)
             for work in LOADS:
                 arguments = (work, ("--work", work, *load, "--warmup", "0", "--rate", str(options.rate)))
@@ -65,10 +71,13 @@ class Clear:
                 await asyncio.sleep(1)
                 if self._failed:
                     raise self._failed[0]
+                if looking.done():
+                    looking.result()
                 if self.small_after_s is None and self._state_bytes() < SMALL_SHARE * full:
                     self.small_after_s = time.monotonic() - self.cleared_at
                     print(f"{self._state_bytes() / MIB:,.0f} MiB are left after {self.small_after_s:.0f} s", flush=True)
             looking.cancel()
+            await asyncio.wait([looking])
 
     def _load(self, work: str, arguments: tuple[str, ...]) -> None:
         """Run in a thread: a load that goes on until the end."""
@@ -82,13 +91,17 @@ class Clear:
             self._failed.append(error)
 
     async def _look(self, client: KvorumClient) -> None:
-        """Look for the first key of the range, fifty times a second."""
+        """Look for the first key of the range, at a steady rate."""
         due = time.monotonic()
-        while True:
-            due += 0.02
-            await asyncio.sleep(due - time.monotonic())
-            await client.get_range(PREFIX, END, limit=1)
-            self.slowest.append((time.monotonic(), RANGE_READ, (time.monotonic() - due) * 1000))
+        async with asyncio.TaskGroup() as reads:
+            while True:
+                due += 1 / RANGE_READS_PER_S
+                await asyncio.sleep(due - time.monotonic())
+                reads.create_task(self._read_range(client, due))
+
+    async def _read_range(self, client: KvorumClient, due: float) -> None:
+        await client.get_range(PREFIX, END, limit=1)
+        self.slowest.append((time.monotonic(), RANGE_READ, (time.monotonic() - due) * 1000))
 
     def _state_bytes(self) -> int:
         return max(state for _, state in self._cluster.disk_bytes())
