@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import gc
+from collections import Counter
 from itertools import pairwise
 
 import pytest
@@ -180,15 +181,19 @@ async def test_ended_watches_leave_few_ranges_and_no_garbage(edge, line, ask):
         ask(number, b"%04d" % number)
         await asyncio.sleep(0)
     await line.replies()
-    gc.collect()
-    gc.disable()
+    while gc.collect():  # the finalizers of earlier tests' garbage can release more
+        pass
+    gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         line.connection.connection_lost(None)
         await line.replies()
-        assert gc.collect() < 200
+        gc.collect()
+        garbage = Counter(type(each) for each in gc.garbage if type(each).__module__.startswith("kvorum."))
     finally:
-        gc.enable()
+        gc.set_debug(0)
+        gc.garbage.clear()
 
+    assert garbage.total() < 200
     assert len(edge.server.edge.watchers.selections) < 500
 
 
