@@ -31,8 +31,11 @@ STATUS_S: Final = 30.0
 KILL: Final = """
 import os, sys
 for pid in filter(str.isdigit, os.listdir("/proc")):
-    with open(f"/proc/{pid}/cmdline", "rb") as file:
-        words = file.read().split(b"\\0")
+    try:
+        with open(f"/proc/{pid}/cmdline", "rb") as file:
+            words = file.read().split(b"\\0")
+    except (FileNotFoundError, ProcessLookupError):
+        continue
     if b"serve" in words and any(b"kvorum" in word for word in words[:3]):
         os.kill(int(pid), int(sys.argv[1]))
         print("signalled", pid)

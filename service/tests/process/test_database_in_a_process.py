@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
 import shutil
 import subprocess
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -18,6 +16,7 @@ import kvorum
 from kvorum.embedded import node as embedded
 from kvorum.embedded.node import _from_environment
 from kvorum.testing import LocalCluster
+from tests.process.procfs import open_files
 from tests.support.programs import PYTHON
 from tests.support.waiting import until
 
@@ -47,7 +46,7 @@ def collected(condition):
 
 def sockets():
     """Those that this process has open; a descriptor's number may be used again, the name of a socket is not."""
-    return {name for name in map(os.path.realpath, Path("/proc/self/fd").iterdir()) if "socket:" in name}
+    return {name for name in open_files() if "socket:" in name}
 
 
 def test_dropped_databases_free_their_sockets(server):

@@ -3,30 +3,13 @@
 import contextlib
 import ipaddress
 import socket
-import struct
-from pathlib import Path
 
 from kvorum.admin.client import NodeConnection
 from kvorum.testing import LocalCluster, find_free_ports, wait_for
+from tests.process.procfs import listening
 from tests.support.harness import KVORUM, kvorum
 
 EXPOSED = "listens beyond loopback"
-
-
-def listening(node):
-    """Address and port of each TCP socket on which a process listens."""
-    own = set()
-    for link in Path(f"/proc/{node.pid}/fd").iterdir():
-        with contextlib.suppress(FileNotFoundError):
-            own.add(str(link.readlink()))
-    found = set()
-    for table in Path("/proc/net").glob("tcp*"):
-        for row in map(str.split, table.read_text().splitlines()[1:]):
-            if row[3] == "0A" and f"socket:[{row[9]}]" in own:
-                address, port = row[1].split(":")
-                words = (struct.pack("=I", int(address[at : at + 8], 16)) for at in range(0, len(address), 8))
-                found.add((str(ipaddress.ip_address(b"".join(words))), int(port, 16)))
-    return found
 
 
 def run(node, *flags):

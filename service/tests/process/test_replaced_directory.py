@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import os
 import random
 import shutil
 import threading
@@ -15,6 +14,7 @@ import pytest
 
 import kvorum
 from kvorum.core.errors import KvorumError as ServerError
+from tests.process.procfs import open_files
 from tests.support.harness import Writers, write
 from tests.support.programs import owner_of
 from tests.support.waiting import until
@@ -178,8 +178,7 @@ def test_closed_database_keeps_no_descriptor_of_its_directory(tmp_path):
     """A program may open thousands of them."""
     with kvorum.connect(f"file:{tmp_path}/data") as db:
         db.set("k", 1)
-    targets = [os.path.realpath(entry) for entry in os.scandir("/proc/self/fd")]
-    assert [target for target in targets if target.startswith(str(tmp_path))] == []
+    assert [target for target in open_files() if target.startswith(str(tmp_path))] == []
 
 
 async def test_node_whose_directory_is_replaced_stops_and_both_directories_open(make_cluster, tmp_path):

@@ -13,7 +13,6 @@ import stat
 import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -22,6 +21,7 @@ from kvorum.consensus.base.standing import Silence
 from kvorum.embedded import node as embedded
 from kvorum.embedded import owner_socket
 from kvorum.testing import NodeProcess, find_free_ports
+from tests.process.procfs import read_of_each_thread
 from tests.support import fork_server
 from tests.support.fork_server import KVORUM, spawn
 from tests.support.programs import PYTHON, owner_of
@@ -36,7 +36,7 @@ def run(program, *arguments):
 
 
 def is_stopped(process):
-    return all(") T " in each.read_text() for each in Path(f"/proc/{process.pid}/task").glob("*/stat"))
+    return all(") T " in stat for stat in read_of_each_thread(process.pid, "stat"))
 
 
 def tell(process, statement):

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 from kvorum.testing import find_free_ports
+from tests.process.procfs import listening, read_of_each_thread
 from tests.support import fork_server
 from tests.support.harness import Cluster, Node
 from tests.support.tools import LOOPBACKS
@@ -18,11 +18,10 @@ from tests.support.wire import ConnectionLost, get, get_cluster_health, get_read
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from pathlib import Path
 
 GRACE_S = 30.0
 """What Kubernetes gives a pod to end, unless the chart says more."""
-LISTENING = "0A"
-"""The state in Linux's tables of sockets."""
 ENDLESS_ELECTION_TIMEOUT = "[consensus]\nelection_timeout_ms = 600000\n"
 FILE_OF_THE_PREDECESSOR = "[consensus]\nelection_timeout_ms = 5000\nheartbeat_interval_ms = 1000\n"
 
@@ -47,18 +46,6 @@ def refusal(node: Node) -> str:
     assert status == 1, f"exit status {status}: {node.last_words}"
     assert "Traceback" not in node.last_words
     return node.last_words
-
-
-def listening(node: Node) -> set[int]:
-    """Ports that the node itself has opened."""
-    own = {str(link.readlink()) for link in Path(f"/proc/{node.pid}/fd").iterdir() if link.is_symlink()}
-    ports = set()
-    for table in ("tcp", "tcp6"):
-        for line in Path(f"/proc/{node.pid}/net/{table}").read_text(encoding="ascii").splitlines()[1:]:
-            _, address, _, state, *_, inode = line.split()[:10]
-            if state == LISTENING and f"socket:[{inode}]" in own:
-                ports.add(int(address.rpartition(":")[2], 16))
-    return ports
 
 
 # --- from exec to service ------------------------------------------------------------------------------------------
@@ -149,7 +136,7 @@ async def test_standalone_node_needs_nothing_but_a_port(tmp_path: Path, alone: C
         assert isinstance(facts, dict)
         assert (facts[2], facts[3], facts[5]) == (1, 1, b"healthy")
         assert {entry.name for entry in node.folder.iterdir()} >= {"data"}
-        assert listening(node) == {node.port}
+        assert {port for _, port in listening(node)} == {node.port}
     fork_server.enabled = True  # a restart shows nothing more of an interpreter
     for node in nodes:
         node.kill()
@@ -217,11 +204,7 @@ async def test_sigkill_leaves_no_children_and_no_port(make_cluster: Callable[...
     """One process per node: when it is gone everything of it is gone."""
     cluster = make_cluster()
     leader = await cluster.serve()
-    children = [
-        child
-        for task in Path(f"/proc/{leader.pid}/task").iterdir()
-        for child in (task / "children").read_text().split()
-    ]
+    children = " ".join(read_of_each_thread(leader.pid, "children")).split()
 
     leader.kill()
 

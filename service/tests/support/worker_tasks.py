@@ -1,6 +1,7 @@
 """The program of `test_worker_command.py`. Tasks tell of themselves by files in the working directory."""
 
 import asyncio
+import contextlib
 import ctypes
 import logging
 import multiprocessing
@@ -201,7 +202,11 @@ def opening(url):
     """Whether this process has the files of a directory that only it has open."""
     with kvorum.connect(url) as other:
         other.set("key", 1)
-        return any("node_0/" in str(each.resolve()) and each.is_file() for each in Path("/proc/self/fd").iterdir())
+        for descriptor in Path("/proc/self/fd").iterdir():
+            with contextlib.suppress(FileNotFoundError):  # another thread has closed the descriptor
+                if "node_0/" in str(descriptor.readlink()) and descriptor.is_file():
+                    return True
+        return False
 
 
 if os.environ.get("SCHEDULED"):
