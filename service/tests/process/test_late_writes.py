@@ -52,13 +52,14 @@ class Delay:
         self._port, self._answered, self._sockets = port, {}, []
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.endpoint = f"127.0.0.1:{self._listener.getsockname()[1]}"
-        threading.Thread(target=self._accept, daemon=True).start()
+        self._acceptor = threading.Thread(target=self._accept, daemon=True)
+        self._acceptor.start()
 
     def _accept(self):
         with contextlib.suppress(OSError):
             while True:
-                client, node = self._listener.accept()[0], socket.create_connection(("127.0.0.1", self._port))
-                self._sockets += client, node
+                self._sockets.append(client := self._listener.accept()[0])
+                self._sockets.append(node := socket.create_connection(("127.0.0.1", self._port)))
                 self._clients[node] = client
                 self._answered[node] = threading.Event()
                 for copy in (self._requests, self._replies):
@@ -100,6 +101,8 @@ class Delay:
             assert self._answered[node].wait(PATIENCE_S)
 
     def close(self):
+        self._listener.shutdown(socket.SHUT_RDWR)
+        self._acceptor.join()  # the acceptor may still add the sockets of one connection
         for each in (self._listener, *self._sockets):
             with contextlib.suppress(OSError):
                 each.shutdown(socket.SHUT_RDWR)
