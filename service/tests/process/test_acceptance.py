@@ -155,7 +155,7 @@ async def test_replies_that_nobody_reads_take_bounded_memory(make_cluster: Calla
 
 async def test_health_reports_members_as_they_are(make_cluster: Callable[..., Cluster]) -> None:
     """Followers, too, know who is healthy and who cannot be reached; the answers hold no negative number."""
-    health = "[cluster]\nnode_timeout_ms = 1500\nhealth_check_interval_ms = 200\n"
+    health = "[cluster]\nnode_timeout_ms = 1500\nhealth_check_interval_ms = 200\nstep_aside = false\n"
     cluster = make_cluster(settings=PATIENT_CLUSTER + health)
     leader = await cluster.serve()
     follower, dead = await cluster.followers()

@@ -45,7 +45,7 @@ async def test_leader_killed_under_load_loses_no_acknowledged_write(make_cluster
 
 async def test_follower_killed_under_load_disturbs_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """The leader and its term stay, every write goes on, and the follower catches up after its restart."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER)
+    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
     leader = await cluster.serve()
     follower, other = await cluster.followers()
     before = await leader.status()

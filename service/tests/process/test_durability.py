@@ -101,7 +101,7 @@ async def test_fdatasync_ends_on_a_quorum_before_every_acknowledgement(
 
     Both the calls and the client are timed by the same clock of this machine.
     """
-    cluster = make_cluster(settings=PATIENT_CLUSTER)
+    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
     leader = await cluster.serve()
     follower, *_ = await cluster.followers()
     tracers = [Tracer(node, tmp_path / f"strace{number}") for number, node in enumerate(cluster.nodes)]

@@ -158,7 +158,7 @@ async def test_second_process_on_a_copy_of_a_members_data_is_not_let_in(make_clu
 
 async def test_forged_frames_of_a_member_are_dropped_and_counted(make_cluster: Callable[..., Cluster]) -> None:
     """Answers beyond the leader's log, a second leader of the same term, and bytes that are no frame of their kind."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER)  # the lies are lies only in this term
+    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)  # the lies are lies only in this term
     leader = await cluster.serve()
     member, other = await cluster.followers()
     now = leader.page()

@@ -102,7 +102,7 @@ async def test_bad_bytes_on_peer_and_http_ports_do_not_disturb_the_cluster(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """No election, no lost write, while rubbish arrives where nodes talk to each other."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER)
+    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
     leader = await cluster.serve()
     before = await leader.call(get_status())
 

@@ -29,7 +29,7 @@ PATIENT = "[reads]\nmax_staleness_ms = 60000\n"
 @pytest.mark.extended
 async def test_paused_follower_catches_up_without_an_election(make_cluster: Callable[..., Cluster]) -> None:
     """A follower stopped for longer than the election timeout gets what it missed and does not depose the leader."""
-    cluster = make_cluster(settings="[consensus]\nelection_timeout_ms = 2000\n")
+    cluster = make_cluster(settings="[consensus]\nelection_timeout_ms = 2000\n", step_aside=False)
     leader = await cluster.serve()
     follower, other = await cluster.followers()
     before = await leader.status()
