@@ -3,13 +3,16 @@ What `kvorum archive` costs clients at the sustained peak, whether it keeps up, 
 
 Starts three fresh nodes that keep 30 s of history, and SeaweedFS. 64 connections overwrite 100,000 random values
 without a pause. The archiver encrypts, and stores once in each window. It is frozen for one window, catches up in the
-next, which does not count, and runs as usual in the third. Then the archive is restored: to its beginning, to a tenth
-of it, and to its end.
+next, which does not count, and runs as usual in the third. Then the archive is restored: to its beginning, to its
+middle, and to its end.
 """
 
+import os
 import re
 import shutil
+import statistics
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pyrage
@@ -18,7 +21,7 @@ from bench import guards
 from bench.clusters import BenchError, Kvorum
 from bench.machine import ROOT
 from bench.runner import Harness, Parser
-from bench.sampling import command_cost
+from bench.sampling import Cost, command_cost
 from bench.verdicts import at_least, at_most
 from kvorum.backup.archive import histories
 from kvorum.backup.catalogue import Window
@@ -31,7 +34,6 @@ from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 PREFIX = f"s3://{BUCKET}/bench/"
 BEHIND_S_MAX = 10
 MEMORY_MIB_MAX = 200
-GROWTH_MAX = 12
 
 
 def add_options(parser: Parser) -> None:
@@ -71,13 +73,36 @@ def paired(harness: Harness, cluster: Kvorum, archiver: Process, weed: Weed) -> 
     return found
 
 
-def restore_seconds(folder: Path, weed: Weed, version: int) -> float:
+def restore_cost(folder: Path, weed: Weed, version: int) -> Cost:
     """Of the whole command."""
-    flags = ["--identity", folder / "key", "--db-path", folder / "restored", "--at-version", version]
+    target = folder / f"restored-{version}"
+    flags = ["--identity", folder / "key", "--db-path", target, "--at-version", version]
     cost = command_cost(["snapshot", "restore", PREFIX, *flags], weed.variables)
     print(f"restore to version {version}: {cost}", flush=True)
-    shutil.rmtree(folder / "restored")
-    return cost.seconds
+    shutil.rmtree(target)
+    return cost
+
+
+def replay_growth(folder: Path, weed: Weed, window: Window) -> float:
+    """
+    The CPU time of replaying the whole log, as a multiple of that for its first half.
+
+    Two series of restores share one core, so a change of the machine's speed affects both alike. If the replay is
+    linear, both series are the same amount of work.
+    """
+    core = min(os.sched_getaffinity(0))
+
+    def cpu_seconds(*versions: int) -> list[float]:
+        os.sched_setaffinity(0, [core])  # for this thread, and the commands that it starts
+        return [restore_cost(folder, weed, version).cpu_seconds for version in versions]
+
+    middle = (window.first + window.last) // 2
+    with ThreadPoolExecutor() as threads:
+        to_the_ends = threads.submit(cpu_seconds, window.first, window.last)
+        to_the_middle = threads.submit(cpu_seconds, middle, middle)
+    none, whole = to_the_ends.result()
+    half = statistics.mean(to_the_middle.result())
+    return (whole - none) / (half - none)
 
 
 def archived(harness: Harness, weed: Weed) -> Window:
@@ -112,8 +137,9 @@ def run(harness: Harness) -> None:
         weed.serve()
         window = archived(harness, weed)
         figures["entries"] = entries = window.last - window.first
-        versions = window.first, window.first + entries // 10, window.last
-        figures["restore_s"] = none, tenth, whole = [restore_seconds(harness.folder, weed, each) for each in versions]
+        versions = window.first, window.last
+        figures["restore_s"] = none, whole = [restore_cost(harness.folder, weed, each).seconds for each in versions]
+        figures["growth"] = replay_growth(harness.folder, weed, window)
     finally:
         weed.kill()
     peak, share = (
@@ -127,5 +153,5 @@ def run(harness: Harness) -> None:
         at_most("most seconds behind", max(figures["behind_s"]), BEHIND_S_MAX),
         at_most("the archiver's peak MiB", figures["peak_mib"], MEMORY_MIB_MAX),
         at_least(replay, harness.ratio(replay, [entries / (whole - none)], [peak]), 1),
-        at_most("growth of replay's time at ten times the log", (whole - none) / (tenth - none), GROWTH_MAX),
+        guards.REPLAY_GROWTH.judge("growth of replay's CPU time at twice the log", figures["growth"]),
     ]

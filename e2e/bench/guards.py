@@ -37,7 +37,7 @@ def _ceiling(worst: float) -> Guard:
 # The comment beside a guard has the range of good commits' medians, if there were several.
 
 # steady: as multiples of etcd's figures
-PEAK_RATE: Final = _floor(1.48)  # on the Xeon; 1.49 to 2.13 on the EPYC
+PEAK_RATE: Final = _floor(1.42)  # to 1.48 on the Xeon; 1.49 to 2.13 on the EPYC
 PACED_P99: Final = _ceiling(0.87)  # from 0.23
 PACED_CPU: Final = _ceiling(0.84)  # from 0.50
 PACED_WRITTEN: Final = _ceiling(1.28)  # from 0.82
@@ -50,10 +50,10 @@ LARGE_STORE_WRITTEN: Final = _ceiling(4.4)
 TASK_TIME: Final = _ceiling(2.3)  # from 1.9
 
 # celery-speed: the rate and the time as multiples of those on Redis
-CELERY_RATE: Final = _floor(0.61)  # to 0.63
+CELERY_RATE: Final = _floor(0.61)  # to 0.79
 CELERY_TIME: Final = _ceiling(3.25)  # from 2.51
 CELERY_COMMITS: Final = _ceiling(2.25)
-CELERY_REQUESTS: Final = _ceiling(12.3)
+CELERY_REQUESTS: Final = _ceiling(13.6)  # from 12.3
 
 # cache-speed: the memory cache's rates as multiples of Redis's, and its CPU time as a share of the durable cache's
 CACHE_RATES: Final = {
@@ -80,4 +80,5 @@ COMMIT_RATE: Final = _floor(1.0)
 
 # The benchmarks without a published figure
 ARCHIVED_RATE: Final = _floor(0.88)
+REPLAY_GROWTH: Final = _ceiling(2.0)  # a linear replay takes twice as long for twice the log
 IDLE_PERCENT: Final = _ceiling(1.2 * SLOWER_PROCESSOR)

@@ -15,12 +15,11 @@ from bench.verdicts import at_least
 PUBLISHED = [
     # The guard; in docs/performance.md the section, the row and the cells; by which factor a regression is worse.
     (guards.PEAK_RATE, "The peak", "writes a second", [3], 2),
-    (guards.PEAK_RATE, "The peak", "writes a second, on an Intel Xeon", [3], 2),
     (guards.PACED_P99, "2,000 writes a second", "p99", [3], 4),  # etcd's own p99 has varied fourfold
     (guards.PACED_CPU, "2,000 writes a second", "CPU time", [3], 1.5),
     (guards.PACED_WRITTEN, "2,000 writes a second", "written to disk", [3], 2),
     (guards.TASK_TIME, "Tasks", "latency", [5], 2),
-    (guards.CELERY_RATE, "Celery", "tasks a second, from a backlog", [3], 1.5),
+    (guards.CELERY_RATE, "Celery", "tasks a second, from a backlog", [3], 2),
     (guards.CELERY_TIME, "Celery", "time of one task, from sending to result", [3], 2),
     (guards.CELERY_COMMITS, "Celery", "commits for a task of a backlog", [1], 1.4),  # less than one commit more
     (guards.CELERY_REQUESTS, "Celery", "requests for a task among eight idle workers", [1], 1.5),

@@ -30,7 +30,7 @@ def _failed(runs, earlier=()):
 AT_LIMITS = {
     "light": {"written_mb_s": 5.2},
     "paced": {"p99_ms": 11.2, "cpu_percent": 54, "written_mb_s": 6.6},
-    "peak": {"rate_per_s": 2290},
+    "peak": {"rate_per_s": 2190},
     "queue": {},
 }
 
@@ -45,7 +45,7 @@ AT_LIMITS = {
         ("paced", {"cpu_percent": 55}, "CPU"),
         ("paced", {"written_mb_s": 6.7}, "disk"),
         ("paced", {"end": {"largest_bytes": 200 * 2**20}}, "largest"),
-        ("peak", {"rate_per_s": 2270}, "writes/s"),
+        ("peak", {"rate_per_s": 2170}, "writes/s"),
         ("queue", {"rate_per_s": 1799}, "rate in every window"),
         ("queue", {"end": {"compacted_bytes": 0}}, "largest"),
     ],
@@ -68,7 +68,7 @@ def test_one_stalled_window_counts():
     assert len(_failed([ours, _run("light", "etcd")])) == 1
 
 
-@pytest.mark.parametrize(("rates", "failed"), [((2000, 1200, 4800), 0), ((9000, 1100, 4400), 1)])
+@pytest.mark.parametrize(("rates", "failed"), [((2000, 1200, 4800), 0), ((9000, 1000, 4000), 1)])
 def test_rounds_are_judged_by_the_median_of_their_ratios(rates, failed):
     """Neither the first round decides, nor the quotient of the medians."""
     ours = [_run("peak", rate_per_s=rate) for rate in rates]

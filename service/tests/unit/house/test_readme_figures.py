@@ -24,7 +24,7 @@ def missing_in_readme(*phrases):
 
 def test_readme_has_the_current_figures_of_speed():
     """New figures in docs/performance.md leave no old ones in the README."""
-    peak, *_, on_xeon = rows("performance.md", "writes a second |")
+    peak, *_ = rows("performance.md", "writes a second |")
     killed, frozen = rows("performance.md", "is killed")
     *_, to_etcd, to_redis = (cell.strip("*") for cell in rows("performance.md", "geometric mean")[0])
     _, page_in_memory, _, durable_page, _ = map(median, rows("performance.md", "a page |")[0])
@@ -33,9 +33,8 @@ def test_readme_has_the_current_figures_of_speed():
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
 
     assert not missing_in_readme(
-        f"**{median(peak[3])} times the rate** on the EPYC ({peak[1]} a second)",
-        f"{median(on_xeon[3])} times on a Xeon",
-        f"etcd: {killed[3]}, or {frozen[3]} | {killed[1]}, or {frozen[1]}",
+        f"**{median(peak[3])} times the rate** ({peak[1]} a second)",
+        f"etcd: {killed[2]}, or {frozen[2]} | {killed[1]}, or {frozen[1]}",
         f"{to_etcd} times etcd's rate, and {to_redis} of Redis's",
         f"{page_in_memory} of the rate, or {durable_page} with the durable cache",
         f"{median(celery_rate)} of the rate; one task takes {median(celery_time)} times as long",
