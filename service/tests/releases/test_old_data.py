@@ -69,7 +69,8 @@ async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unp
     """All three were killed at once. Afterwards they hold the same data."""
     cluster = make_cluster()
     expected = unpack(release, "cluster", cluster.folder)
-    command("member", "relocate", "--config", str(cluster.config))
+    # The old addresses are stored in the data, and another test's node may listen at one of them.
+    command("member", "relocate", "--config", str(cluster.config), "--force")
     for node in cluster.nodes:
         node.environment = keeping_ttls(release)
     cluster.start()
