@@ -14,6 +14,7 @@ from thriftpy2.thrift import TMessageType
 from thriftpy2.transport.memory import TCyMemoryBuffer
 
 import kvorum_idl
+from kvorum.testing import find_free_ports
 from kvorum_client import KvorumClient
 from kvorum_client._connections.wire import MessageScanner
 from tests.support.idle_clock import idle_clock
@@ -43,8 +44,9 @@ class ScriptedNode:
         self.segment_bytes = 0
 
     async def start(self, port: int = 0) -> None:
+        # The port is reserved, so that no other test's server answers in place of a stopped node.
+        port = port or find_free_ports(1)[0]
         self._server = await asyncio.start_server(self._serve, "127.0.0.1", port)
-        port = self._server.sockets[0].getsockname()[1]
         self.endpoint = f"127.0.0.1:{port}"
 
     async def stop(self) -> None:

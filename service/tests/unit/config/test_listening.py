@@ -7,6 +7,7 @@ import pytest
 from kvorum.config.listening import listening_sockets
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.errors import StartupError
+from kvorum.testing import find_free_ports
 
 
 def load(tmp_path, text="", environment=None, **flags):
@@ -123,8 +124,7 @@ def test_each_address_gets_one_socket_on_the_same_port():
 
 def test_address_of_another_machine_is_an_error_and_leaves_nothing_open():
     """The address is one of those that are reserved for documentation."""
-    with socket.create_server(("127.0.0.1", 0)) as probe:
-        port = probe.getsockname()[1]
+    (port,) = find_free_ports(1)
 
     with pytest.raises(StartupError, match=r"cannot listen on 203\.0\.113\.9: .*--listen"):
         listening_sockets(["127.0.0.1", "203.0.113.9"], port)

@@ -6,6 +6,8 @@ import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from kvorum.testing import find_free_ports
+
 NAMESPACE = "data"
 STATEFULSET = "kv"
 GENESIS = "kv-genesis"
@@ -37,7 +39,8 @@ class FakeApi:
         self._version = 100
         self._lock = threading.Lock()
         self.released = threading.Event()
-        self._server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
+        (port,) = find_free_ports(1)  # the port stays closed after `stop`
+        self._server = ThreadingHTTPServer(("127.0.0.1", port), self._handler())
         self._server.daemon_threads = True
         self._thread = threading.Thread(target=self._server.serve_forever, args=(0.01,))
         self._thread.start()

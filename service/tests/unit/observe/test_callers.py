@@ -13,6 +13,7 @@ from kvorum.core.errors import StartupError
 from kvorum.observe.admin import ACTIONS
 from kvorum.observe.callers import Callers
 from kvorum.observe.http import ObserveServer
+from kvorum.testing import find_free_ports
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -113,11 +114,9 @@ async def test_callers_web_pages_change_nothing_even_where_anyone_may() -> None:
 
 async def test_callers_socket_that_somebody_else_holds_stops_the_start() -> None:
     """Commands on this machine would talk to its owner."""
-    with socket.socket() as free, socket.socket(socket.AF_UNIX) as held:
-        free.bind(("127.0.0.1", 0))
-        port = free.getsockname()[1]
+    (port,) = find_free_ports(1)
+    with socket.socket(socket.AF_UNIX) as held:
         held.bind(local_socket(port))
-        free.close()
         server = ObserveServer(["127.0.0.1"], port, metrics=lambda: b"", live=lambda: True, ready=list, status=dict)
         with pytest.raises(StartupError, match=f"HTTP port {port} is taken"):
             await server.start()

@@ -13,6 +13,7 @@ import pytest
 from kvorum.core.errors import StartupError
 from kvorum.observe.http import ObserveServer, status_page
 from kvorum.observe.metrics import gauge, render
+from kvorum.testing import find_free_ports
 from tests.support.tools import LOOPBACKS
 
 if TYPE_CHECKING:
@@ -146,8 +147,7 @@ async def test_observe_taken_port_is_a_clear_error(node: Node) -> None:
 @pytest.mark.parametrize("host", LOOPBACKS)
 async def test_observe_all_interfaces_means_both_families(node: Node, host: str) -> None:
     """On every interface, localhost works in both address families."""
-    with socket.create_server(("", 0)) as probe:
-        port = probe.getsockname()[1]
+    (port,) = find_free_ports(1)
     server = node.server(port, host="*")
     await server.start()
 

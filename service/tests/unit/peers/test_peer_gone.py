@@ -10,6 +10,7 @@ import pytest
 from kvorum.core.ports import Greeting
 from kvorum.peers import link
 from kvorum.peers.tcp import TcpPeerLinks
+from kvorum.testing import find_free_ports
 from tests.support.waiting import eventually
 
 
@@ -40,8 +41,8 @@ class Proxy:
         self.holds = False
 
     async def start(self):
-        self.server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
-        self.port = self.server.sockets[0].getsockname()[1]
+        (self.port,) = find_free_ports(1)
+        self.server = await asyncio.start_server(self._serve, "127.0.0.1", self.port)
 
     async def _serve(self, reader, writer):
         self.writers.append(writer)
@@ -68,7 +69,8 @@ class Pair:
 
     def __init__(self):
         self.owners = [Owner(0), Owner(1)]
-        self.nodes = [TcpPeerLinks(number, 0, {}, chance=random.Random(1)) for number in range(2)]
+        ports = find_free_ports(2)
+        self.nodes = [TcpPeerLinks(number, port, {}, chance=random.Random(1)) for number, port in enumerate(ports)]
         self.proxies = [Proxy(node) for node in self.nodes]
 
     async def linked(self, times):

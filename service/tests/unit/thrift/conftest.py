@@ -285,7 +285,7 @@ class Line:
 class EdgeUnderTest:
     """Server, routing and state behind lines; time stands still unless moved."""
 
-    def __init__(self, **settings) -> None:
+    def __init__(self, port: int = 0, **settings) -> None:
         self.now = clock_start()
         self.drawn = 0.0
         self.engine = MemoryEngine()
@@ -296,7 +296,7 @@ class EdgeUnderTest:
         self.server = ThriftServer(
             self.routing,
             self.executor,
-            ThriftSettings(port=0, **settings),
+            ThriftSettings(port=port, **settings),
             Scheduler(lambda: self.now, asyncio.get_running_loop().call_soon),
             clock=lambda: self.now,
             wall=lambda: 1_700_000_000.25,

@@ -25,6 +25,7 @@ from thriftpy2.transport import TCyBufferedTransportFactory
 import kvorum_idl as idl
 from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import ErrorCode, StartupError
+from kvorum.testing import find_free_ports
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.protocol.scanner import Malformed
 from tests.support.tools import LOOPBACKS
@@ -40,7 +41,8 @@ class Running:
 
     def __init__(self, make_edge, factory, **settings) -> None:
         self._ready = threading.Event()
-        self._make = lambda: make_edge(**settings)
+        (self.port,) = find_free_ports(1)
+        self._make = lambda: make_edge(port=self.port, **settings)
         self._factory = factory
         self._thread = threading.Thread(target=self._run)
 
@@ -66,7 +68,6 @@ class Running:
         self.edge.server.edge.clock = time.monotonic
         await self.edge.server.start()
         self.server = self.edge.server
-        self.port = self.server.port
         self._ready.set()
         await self._done.wait()
         await self.server.stop(0.5)
