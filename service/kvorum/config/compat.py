@@ -22,7 +22,8 @@ def like_first_release(environment: Mapping[str, str] = os.environ) -> bool:
         StartupError: The variable names no release.
     """
     said = clean(environment.get(VARIABLE, ""))
-    if said.removesuffix(".0") not in ("", "0.1", "0.2", "0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9"):
+    release = said.removesuffix(".0")
+    if release not in ("", "0.1", "0.2", "0.3", "0.4", "0.5", "0.6", "0.7", "0.8", "0.9", "0.10"):
         msg = f"{VARIABLE} is {said!r}; set it to 0.1 for the behaviour of that release, or unset it"
         raise StartupError(msg)
-    return said.startswith("0.1")
+    return release == "0.1"
