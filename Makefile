@@ -14,6 +14,7 @@ unexport KVORUM_E2E
 VENV := .venv
 BIN := $(VENV)/bin
 READY := $(VENV)/.ready
+SERVER_READY := $(VENV)/.server-ready
 LOCK := .ci/requirements-dev.lock
 # The Python that builds .venv: `make demo PYTHON=/path/to/python` uses this one.
 PYTHON ?= $(shell command -v python3.11 || command -v python3)
@@ -25,7 +26,11 @@ NEED_C = command -v cc >/dev/null || { echo "this compiles its load generator: i
 # A line with ##@ begins a group of make help, and the text after a target's ## describes the target.
 ##@ Start here
 
-demo: $(READY) ## start three nodes, write, kill the leader, and read everything back
+# The demo needs only the server. It uses the whole environment if that exists, or if another goal may be building it.
+OTHER_GOALS := $(filter-out demo,$(MAKECMDGOALS))
+DEMO_READY := $(if $(or $(wildcard $(READY)),$(OTHER_GOALS)),$(READY),$(SERVER_READY))
+
+demo: $(DEMO_READY) ## start three nodes, write, kill the leader, and read everything back
 	@$(BIN)/kvorum demo
 
 tour: ## on a kind cluster of its own: install the chart and Grafana, scale, and delete pods; see docs/kubernetes.md
@@ -368,11 +373,22 @@ raftos: $(READY) ## install a consensus algorithm that loses data, to try it: kv
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps raftos==0.2.6 msgpack
 	@$(BIN)/python -c 'import raftos'
 
+define create_venv
+@test -n "$(PYTHON)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
+@test -x $(BIN)/python || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
+endef
+
+$(SERVER_READY): pyproject.toml $(LOCK)
+	$(create_venv)
+	@echo "installing kvorum and the libraries of its server into $(VENV); make install adds the other extras and the test tools"
+	@$(PIP_INSTALL) --constraint $(LOCK) --editable '.[server]'
+	@touch $@
+
 $(READY): pyproject.toml $(LOCK)
-	@test -n "$(PYTHON)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
-	@test -x $(BIN)/python || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
+	$(create_venv)
+	@echo "installing kvorum and the $$(grep -c '^[a-z].*==' $(LOCK)) packages of $(LOCK) into $(VENV)"
 	@$(PIP_INSTALL) --requirement $(LOCK)
 	@$(PIP_INSTALL) --no-deps --editable .
 	@touch $@

@@ -45,8 +45,9 @@ AFTER_PREFIX: Final = b"demo0"
 
 KILL_AT: Final = 0.35
 RESTART_AT: Final = 0.70
-START_S: Final = 20.0
-CATCH_UP_S: Final = 30.0
+START_S: Final = 120.0
+CATCH_UP_S: Final = 120.0
+"""Both limits suit a crowded machine. The restarted node must start before it can catch up."""
 POLL_S: Final = 0.02
 
 
