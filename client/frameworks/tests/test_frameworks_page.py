@@ -38,14 +38,14 @@ def test_the_settings_for_django_give_a_cache_that_counts(url, capsys):
 
 def test_the_graph_keeps_its_latest_checkpoint(url, capsys):
     """The example prunes the others."""
-    (example,) = examples("../frameworks.md", "from langgraph")
+    (example,) = examples("agents.md", "from langgraph")
     (kept,) = run(example, url, capsys)["saver"].list(None)
     assert [message.content for message in kept.checkpoint["channel_values"]["messages"]] == ["hi", "hello"]
 
 
 def test_fastmcp_takes_the_store(url, capsys):
     """The example makes a server."""
-    (example,) = examples("../frameworks.md", "from fastmcp")
+    (example,) = examples("agents.md", "from fastmcp")
     assert run(example, url, capsys)["mcp"].name == "shop"
 
 

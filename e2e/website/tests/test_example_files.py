@@ -48,11 +48,9 @@ def test_example_has_the_settings_of_the_manual():
 
 
 def test_readme_has_the_settings_of_the_manual():
-    """The README leaves out only the timeout and the cache's budget."""
+    """The README leaves out only the cache's budget."""
     manual = settings_of("docs/python/django.md")
-    cache, layer = manual["CACHES"]["default"], manual["CHANNEL_LAYERS"]["default"]
-    cache["LOCATION"] = layer["CONFIG"]["url"] = manual["KVORUM"].partition("?")[0]
-    del cache["OPTIONS"]["MAX_BYTES"]
+    del manual["CACHES"]["default"]["OPTIONS"]["MAX_BYTES"]
 
     assert stores(settings_of("README.md")) == stores(manual)
 
