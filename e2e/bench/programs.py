@@ -38,7 +38,7 @@ from bench.runner import Harness, Parser, Result, alternate
 from bench.sick_clusters import disk_library, disk_switches
 
 RIVALS: Final = {"kvorum": ("etcd", "redis"), "file": ("diskcache",)}
-PACKAGES: Final = {"etcd": "etcd3", "redis": "redis", "diskcache": "diskcache"}
+PACKAGES: Final = {"etcd": ("etcd3",), "redis": ("redis", "hiredis"), "diskcache": ("diskcache",)}
 SERVERS: Final = {
     "etcd": ("etcd", (3, 4), "github.com/etcd-io/etcd/releases"),
     "redis": ("redis-server", (7, 2), "conda-forge has it"),
@@ -60,10 +60,10 @@ def server_version(program: str) -> str:
 def missing(rivals: list[str]) -> Iterator[str]:
     """What must be installed first."""
     for rival in rivals:
-        package = PACKAGES[rival]
-        if subprocess.run([sys.executable, "-c", f"import {package}"], capture_output=True, check=False).returncode:
-            also = " 'protobuf<3.21'" if rival == "etcd" else ""
-            yield f"the package {package}: {sys.executable} -m pip install {package}{also}"
+        for package in PACKAGES[rival]:
+            if subprocess.run([sys.executable, "-c", f"import {package}"], capture_output=True, check=False).returncode:
+                also = " 'protobuf<3.21'" if rival == "etcd" else ""
+                yield f"the package {package}: {sys.executable} -m pip install {package}{also}"
         if rival in SERVERS:
             program, oldest, source = SERVERS[rival]
             if tuple(map(int, re.findall(r"\d+", server_version(program)))) < oldest:
@@ -76,7 +76,8 @@ def circumstances(options: argparse.Namespace) -> dict[str, Any]:
     for rival in options.against:
         if rival in SERVERS:
             versions[programs_page.NAMES[rival]] = server_version(SERVERS[rival][0])
-        versions["redis-py" if rival == "redis" else PACKAGES[rival]] = importlib.metadata.version(PACKAGES[rival])
+        for package in PACKAGES[rival]:
+            versions["redis-py" if package == "redis" else package] = importlib.metadata.version(package)
     return {"versions": versions} | {name: getattr(options, name) for name in ("keys", "rounds", "seconds")}
 
 

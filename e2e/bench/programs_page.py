@@ -57,6 +57,12 @@ def _rounded(ratio: float) -> str:
     return f"{ratio:.1f}" if ratio >= 0.1 else f"{ratio:.1g}"
 
 
+def _two_digits(figure: float) -> str:
+    """A rate or a time with two significant digits."""
+    rounded = float(f"{figure:.2g}")
+    return f"{rounded:,.0f}"
+
+
 def line(row: Row) -> str:
     """One row for the terminal."""
     ours, *rivals = row["runs"]
@@ -75,7 +81,7 @@ def _rates(rows: list[Row], report: Report | None = None) -> str:
     head = ["call", "programs", *(f"{NAMES[store]}, per second" for store in stores)]
     body = [
         [row["call"], str(row["programs"])]
-        + [f"{_median(row, store, 'rate'):,.0f}" for store in stores]
+        + [_two_digits(_median(row, store, "rate")) for store in stores]
         + [_rounded(_ratio(row, rival)) for rival in rivals]
         for row in rows
     ]
@@ -88,7 +94,7 @@ def _rates(rows: list[Row], report: Report | None = None) -> str:
 def _costs(rows: list[Row]) -> str:
     places = (("client_us", "client"), ("nodes_us", "nodes"))
     columns = [(store, figure, place) for figure, place in places for store in rows[0]["runs"]]
-    body = [[row["call"], *(f"{_median(row, store, figure):,.0f}" for store, figure, _ in columns)] for row in rows]
+    body = [[row["call"], *(_two_digits(_median(row, store, figure)) for store, figure, _ in columns)] for row in rows]
     return _table(["call", *(f"{NAMES[store]}, {place}" for store, _, place in columns)], body)
 
 

@@ -131,6 +131,8 @@ class RedisStore:
     def __init__(self, endpoint: str) -> None:
         import redis
 
+        if not redis.utils.HIREDIS_AVAILABLE:
+            raise ImportError("redis-py does not use hiredis: install a newer hiredis")
         self.db = redis.Redis.from_url(f"redis://{endpoint}", socket_timeout=120)
 
     def close(self) -> None:

@@ -91,6 +91,8 @@ def add_options(parser: Parser) -> None:
 def run(harness: Harness) -> None:
     """Measure and judge."""
     options, output = harness.options, harness.folder / "worker.out"
+    if not importlib.import_module("redis.utils").HIREDIS_AVAILABLE:
+        raise BenchError("redis-py does not use hiredis: install or upgrade hiredis")
     cluster = harness.enter(Kvorum(harness.folder, nodes=options.nodes))
     redis = harness.enter(Redis(harness.folder, nodes=1))
     urls = {"Celery": f"redis://{redis.leader}/0", "kvorum": cluster.url, "RQ": f"redis://{redis.leader}/1"}

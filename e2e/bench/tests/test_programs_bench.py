@@ -30,7 +30,7 @@ def _report():
         for call in CALLS
     ]
     rows += [{"call": call, "programs": 1, "runs": {"file": runs(1), "diskcache": runs(20)}} for call in CALLS]
-    at_leader = [{"call": LEADER_READ, "programs": 1, "runs": {"kvorum": runs(900), "redis": runs(1000)}}]
+    at_leader = [{"call": LEADER_READ, "programs": 1, "runs": {"kvorum": runs(904), "redis": runs(1000)}}]
     machine = {"cpu": "Z80", "cores": 2, "memory_gib": 8, "fsync_ms": 0.25, "memory_mib": {"kvorum": 90}}
     machine |= {"load": {"during": 0.01}, "commit": "abc1234", "leader_reads": at_leader}
     return machine | {"versions": {"etcd": "3.7.1"}, "keys": 1000, "rounds": 3, "seconds": 1, "rows": rows}

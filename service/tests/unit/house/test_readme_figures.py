@@ -1,5 +1,6 @@
 """The figures and limits that the README repeats by hand are those of the pages that own them."""
 
+import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[4]
@@ -26,8 +27,9 @@ def test_readme_has_the_current_figures_of_speed():
     """New figures in docs/performance.md leave no old ones in the README."""
     peak, *_ = rows("performance.md", "writes a second |")
     killed, frozen = rows("performance.md", "is killed")
-    *_, to_etcd, to_redis = (cell.strip("*") for cell in rows("performance.md", "geometric mean")[0])
-    _, page_in_memory, _, durable_page, _ = map(median, rows("performance.md", "a page |")[0])
+    performance = (ROOT / "docs/performance.md").read_text(encoding="utf-8")
+    to_etcd, to_redis, _ = re.findall(r"\| \*\*([\d.]+)\*\*", performance)  # the geometric means
+    _, page, crowded_page, durable_page, _ = map(median, rows("performance.md", "a page |")[0])
     celery_rate, celery_time, *_ = (row[3] for row in rows("performance.md", "tasks a second, from a backlog"))
     ratios = [median(row[-1]) for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
@@ -36,7 +38,7 @@ def test_readme_has_the_current_figures_of_speed():
         f"**{median(peak[3])} times the rate** ({peak[1]} a second)",
         f"etcd: {killed[2]}, or {frozen[2]} | {killed[1]}, or {frozen[1]}",
         f"{to_etcd} times etcd's rate, and {to_redis} of Redis's",
-        f"{page_in_memory} of the rate, or {durable_page} with the durable cache",
+        f"{page} of the rate ({crowded_page} with four processes), or {durable_page} with the durable cache",
         f"{median(celery_rate)} of the rate; one task takes {median(celery_time)} times as long",
         f"{rates} times the rate; one task takes {latencies} times as long",
     )
