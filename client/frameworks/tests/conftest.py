@@ -6,9 +6,9 @@ import django
 import pytest
 from django.conf import settings
 
-from kvorum.testing import LocalCluster
 from kvorum_client.backends.connection import _databases
 from tests.support.forked_nodes import forked_nodes
+from tests.support.patience import PatientCluster
 
 __all__ = ["forked_nodes"]
 
@@ -25,7 +25,7 @@ django.setup()
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory):
-    with LocalCluster(tmp_path_factory.mktemp("cluster")) as nodes:
+    with PatientCluster(tmp_path_factory.mktemp("cluster")) as nodes:
         nodes.start()
         nodes.leader()
         yield nodes

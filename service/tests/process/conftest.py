@@ -50,16 +50,14 @@ def make_cluster(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Cal
     At the end nothing of them runs. If the test failed their outputs are printed; if not, none of them may hold a
     traceback: whatever happens to a node from outside, it is no reason for an unhandled exception.
 
-    A test that counts terms passes `step_aside=False`: on a busy machine, a leader can find itself sick and hand over.
+    A cluster keeps its leader on a busy machine. A test of failover passes `patient=False`, and gets kvorum's defaults.
     """
     made: list[Cluster] = []
 
-    def make(nodes: int = 3, settings: str = "", *, step_aside: bool = True) -> Cluster:
-        if not step_aside:
-            settings += "\n[cluster]\nstep_aside = false\n"
+    def make(nodes: int = 3, settings: str = "", *, patient: bool = True) -> Cluster:
         folder = tmp_path / f"cluster{len(made)}"
         folder.mkdir()
-        made.append(Cluster(folder, nodes, settings))
+        made.append(Cluster(folder, nodes, settings, patient=patient))
         return made[-1]
 
     yield make

@@ -110,8 +110,8 @@ def standalone(make_cluster, settings):
     return cluster
 
 
-async def started(make_cluster, settings="", nodes=1):
-    cluster = make_cluster(nodes, settings) if nodes > 1 else standalone(make_cluster, settings)
+async def started(make_cluster, settings="", nodes=1, *, patient=True):
+    cluster = make_cluster(nodes, settings, patient=patient) if nodes > 1 else standalone(make_cluster, settings)
     return cluster, await cluster.serve()
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
+from tests.support.harness import Cluster, Node, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import (
     atomic_set,
@@ -155,8 +155,8 @@ async def test_replies_that_nobody_reads_take_bounded_memory(make_cluster: Calla
 
 async def test_health_reports_members_as_they_are(make_cluster: Callable[..., Cluster]) -> None:
     """Followers, too, know who is healthy and who cannot be reached; the answers hold no negative number."""
-    health = "[cluster]\nnode_timeout_ms = 1500\nhealth_check_interval_ms = 200\nstep_aside = false\n"
-    cluster = make_cluster(settings=PATIENT_CLUSTER + health)
+    health = "[cluster]\nnode_timeout_ms = 1500\nhealth_check_interval_ms = 200\n"
+    cluster = make_cluster(settings=health)
     leader = await cluster.serve()
     follower, dead = await cluster.followers()
 
@@ -180,7 +180,7 @@ async def test_health_reports_members_as_they_are(make_cluster: Callable[..., Cl
 
 async def test_seen_from_outside_a_node_is_live_ready_and_measured(make_cluster: Callable[..., Cluster]) -> None:
     """/livez, /readyz and /metrics of each node; without a quorum a node is live but not ready."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     for node in cluster.nodes:
         await node.call(ping(b"x"))

@@ -24,6 +24,7 @@ from kvorum.testing.process import wait_for
 from tests.support.fork_server import KVORUM, kvorum_with, run
 from tests.support.harness import SMALL_SEGMENTS, kvorum
 from tests.support.object_store import BUCKET, SECRET, Weed
+from tests.support.patience import PatientCluster
 from tests.support.tunnel import tunnel
 
 pytestmark = pytest.mark.needs("weed")
@@ -53,7 +54,7 @@ def weed(tmp_path_factory):
 @pytest.fixture(scope="module")
 def filled(tmp_path_factory):
     """Three nodes with `VALUES`, an overwritten and a deleted key, and one that will expire."""
-    with LocalCluster(tmp_path_factory.mktemp("filled"), settings=SMALL_SEGMENTS) as cluster:
+    with PatientCluster(tmp_path_factory.mktemp("filled"), settings=SMALL_SEGMENTS) as cluster:
         cluster.start()
         cluster.leader()
         with library.connect(cluster.url + "?values=bytes") as db:

@@ -112,7 +112,7 @@ async def test_transaction_sees_its_own_writes_and_depends_on_what_it_read(clien
 @pytest.mark.extended
 async def test_answers_stay_exact_under_leader_kills(make_cluster):
     """Each number is returned once; a key that one worker alone sets and removes always answers yes."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     numbers, stopping = [], asyncio.Event()
 

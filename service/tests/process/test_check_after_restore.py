@@ -7,8 +7,9 @@ import json
 import pytest
 
 import kvorum as library
-from kvorum.testing import LocalCluster, wait_for
+from kvorum.testing import wait_for
 from tests.support.harness import kvorum
+from tests.support.patience import PatientCluster
 
 pytestmark = pytest.mark.process
 
@@ -19,7 +20,7 @@ def test_sole_voter_of_several_members_is_not_good(tmp_path):
     library.connect(f"file:{tmp_path}/old").close()
     file = str(tmp_path / "file")
     assert kvorum("snapshot", "save", file, "--from-directory", f"{tmp_path}/old/node_0").returncode == 0
-    with LocalCluster(tmp_path / "new") as cluster:
+    with PatientCluster(tmp_path / "new") as cluster:
         first, second, _ = cluster.nodes
         assert kvorum("snapshot", "restore", file, *first.arguments[:6]).returncode == 0
         first.start()

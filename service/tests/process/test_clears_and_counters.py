@@ -30,7 +30,7 @@ KEYS = 2500
 @pytest.mark.extended
 async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Callable[..., Cluster]) -> None:
     """A counter that eight clients add to, and a range that is filled and cleared again and again."""
-    cluster = make_cluster(settings="[mvcc]\nretention_seconds = 2\n")
+    cluster = make_cluster(settings="[mvcc]\nretention_seconds = 2\n", patient=False)
     await cluster.serve()
     added = filled = refused = 0
     stopping = asyncio.Event()

@@ -14,10 +14,11 @@ from typer.testing import CliRunner, Result
 
 import kvorum as kvorum_package
 from kvorum.cli.commands import app
-from kvorum.testing import LocalCluster, wait_for
+from kvorum.testing import wait_for
 from kvorum_client import ConflictError, KvorumClient
 from tests.support.fork_server import KVORUM, spawn
 from tests.support.harness import kvorum
+from tests.support.patience import PatientCluster
 
 pytestmark = pytest.mark.process
 
@@ -32,7 +33,7 @@ def here(*arguments: str) -> Result:
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
     """Three nodes with a leader, for all tests of this file."""
-    with LocalCluster(tmp_path_factory.mktemp("cluster")) as made:
+    with PatientCluster(tmp_path_factory.mktemp("cluster")) as made:
         made.start()
         made.leader()
         wait_for(lambda: all(node.ready() for node in made.nodes), "cluster", made.nodes, START_S)

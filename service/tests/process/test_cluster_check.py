@@ -14,6 +14,7 @@ import pytest
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import KvorumClient
 from tests.support.harness import kvorum
+from tests.support.patience import PatientCluster
 
 pytestmark = pytest.mark.process
 
@@ -42,9 +43,10 @@ def waits_for(reason: str, *arguments: str) -> None:
 
 
 @pytest.fixture
-def cluster(tmp_path):
+def cluster(request, tmp_path):
     """Three nodes that pass the check."""
-    with LocalCluster(tmp_path) as made:
+    cluster_class = getattr(request, "param", PatientCluster)
+    with cluster_class(tmp_path) as made:
         made.start()
         made.leader()
         wait_for(lambda: kvorum("check", "-e", made.endpoints[0]).returncode == 0, "cluster", made.nodes, START_S)
@@ -93,6 +95,7 @@ def test_commands_reach_nodes_without_the_shells_proxy(cluster, monkeypatch, tmp
             assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.parametrize("cluster", [LocalCluster], indirect=True)
 def test_dead_nodes_are_named_and_the_others_are_not_blamed(cluster):
     """One dead voter holds nothing up and costs verify its success; with two there is no cluster."""
     first, second, third = cluster.nodes

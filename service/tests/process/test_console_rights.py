@@ -151,7 +151,7 @@ async def test_follower_with_tls_redirects_and_a_service_account(make_cluster, t
     settings = f'[access]\nfile = "{declared}"\nissuers = ["{pod_tokens.ISSUER}"]\nkey_sources = ["{keys}"]\n'
     settings += '[routing]\nfollower_writes = "redirect"\n'
     settings += '[consensus]\nalgorithm = "paxos"\n'
-    cluster = make_cluster(3, settings + authority.settings("127.0.0.1", required=True))
+    cluster = make_cluster(3, settings + authority.settings("127.0.0.1", required=True), patient=False)
     cluster.start()
 
     def page_of(node, token):
@@ -176,7 +176,7 @@ async def test_follower_with_tls_redirects_and_a_service_account(make_cluster, t
 
 async def test_sizes_and_traffic_of_a_closed_cluster_need_a_login(make_cluster) -> None:
     """On the client port and in the console, also without a quorum; and what was seen while it was open is gone."""
-    cluster, node = await started(make_cluster, nodes=3)
+    cluster, node = await started(make_cluster, nodes=3, patient=False)
 
     def figures(view):
         sizes = [member.get("bytes") is not None for member in view["members"]]

@@ -26,7 +26,7 @@ async def test_copies_refuse_to_start_beside_the_originals_and_become_a_cluster_
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Each says how; the originals hear nothing of it."""
-    originals, copies = make_cluster(), make_cluster()
+    originals, copies = make_cluster(patient=False), make_cluster(patient=False)
     written = await write(await originals.serve(), 20)
     await originals.holds(written)  # a majority acknowledges, and any one copy is to make a cluster
     originals.kill()
@@ -64,7 +64,7 @@ async def test_directory_of_another_node_is_refused_and_keeps_its_seat(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Two directories are swapped, and one is started without the list of nodes: each start says whose data it has."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     await cluster.all_vote()
     written = await write(leader, 20)
@@ -102,7 +102,7 @@ async def test_node_with_an_older_copy_of_its_volume_votes_only_once_it_is_up_to
 
     The third node lacks them as well: the two would be a majority, and elect nobody before the leader is back.
     """
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     restored, behind = await cluster.followers()
     written = await write(leader, 20, b"before")
@@ -142,7 +142,7 @@ async def test_restored_node_waits_while_the_old_cluster_calls_it(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Somebody forgot to empty the other two, and they are a majority: two clusters would serve the same clients."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     written = await write(await cluster.serve(), 20)
     await cluster.all_vote()
     await save(tmp_path / "all.snapshot", "-e", cluster.nodes[0].endpoint)

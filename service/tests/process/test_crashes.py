@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.harness import PATIENT_CLUSTER, Cluster, Writers
+from tests.support.harness import Cluster, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get, get_read_version, set_key
 
@@ -28,7 +28,7 @@ async def check_outcomes(cluster: Cluster, outcomes: Outcomes) -> None:
 @pytest.mark.essential
 async def test_leader_killed_under_load_loses_no_acknowledged_write(make_cluster: Callable[..., Cluster]) -> None:
     """Writers go on after the failover, and the old leader comes back with the same state as the others."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
 
     async with Writers(cluster.nodes) as writers:
@@ -45,7 +45,7 @@ async def test_leader_killed_under_load_loses_no_acknowledged_write(make_cluster
 
 async def test_follower_killed_under_load_disturbs_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """The leader and its term stay, every write goes on, and the follower catches up after its restart."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
+    cluster = make_cluster()
     leader = await cluster.serve()
     follower, other = await cluster.followers()
     before = await leader.status()
@@ -70,7 +70,7 @@ async def test_follower_killed_under_load_disturbs_nobody(make_cluster: Callable
 @pytest.mark.essential
 async def test_all_three_killed_at_once_lose_no_acknowledged_write(make_cluster: Callable[..., Cluster]) -> None:
     """Twice in a row all nodes die under load; each time everything acknowledged is there again on every node."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     acknowledged: dict[bytes, bytes] = {}
     for round_number in range(2):
         await cluster.serve()
@@ -85,7 +85,7 @@ async def test_all_three_killed_at_once_lose_no_acknowledged_write(make_cluster:
 
 async def test_restart_of_all_nodes_replays_the_log_exactly_once(make_cluster: Callable[..., Cluster]) -> None:
     """After a SIGKILL of all nodes the state hash at the old applied index is the old one, and versions go on."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     async with await leader.connect() as connection:
         await asyncio.gather(*(connection.submit(set_key(b"k%03d" % (i % 100), b"%d" % i)) for i in range(1000)))
@@ -108,7 +108,7 @@ async def test_restart_of_all_nodes_replays_the_log_exactly_once(make_cluster: C
 @pytest.mark.timeout(600)
 async def test_rolling_kills_under_load_keep_replicas_equal(make_cluster: Callable[..., Cluster]) -> None:
     """Each node in turn, leader or not, is killed and restarted while writers run through all of them."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
 
     async with Writers(cluster.nodes, clients=8) as writers:

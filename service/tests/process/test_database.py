@@ -214,7 +214,7 @@ def test_lock_is_lost_as_soon_as_its_time_is_over() -> None:
 
 async def test_transactions_never_read_old_data_where_nodes_read_locally(make_cluster: Callable[..., Cluster]) -> None:
     """A program that saw an old queue of a lock would take it while somebody else holds it."""
-    cluster = make_cluster(settings='[reads]\nconsistency_level = "local"\nmax_staleness_ms = 60000')
+    cluster = make_cluster(settings='[reads]\nconsistency_level = "local"\nmax_staleness_ms = 60000', patient=False)
     await cluster.serve()
     leader = await cluster.leader()
     async with kvorum.connect_async(f"kvorum://{leader.endpoint}") as db:

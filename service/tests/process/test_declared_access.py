@@ -59,7 +59,7 @@ async def test_open_cluster_is_declared_closed_and_loses_only_declared_users(mak
     keys.write_text(json.dumps({"keys": [FIRST_PUBLIC]}))
     (tmp_path / "shop.token").write_text(f"{TOKEN}\n")
     (tmp_path / "pod.token").write_text(token(iss="https://former"))
-    cluster = make_cluster(3, "[cluster]\nform_closed = false")
+    cluster = make_cluster(3, "[cluster]\nform_closed = false", patient=False)
     await cluster.serve()
     node = cluster.nodes[1]
     assert (await run(node, "user", "add", "by-hand")).returncode == 0

@@ -35,7 +35,7 @@ def small_disks(make_cluster: Callable[..., Cluster]) -> Iterator[Callable[..., 
     volumes = ExitStack()
 
     def make(settings: str, *, reserve: bool = False) -> Cluster:
-        cluster = make_cluster(settings=settings)
+        cluster = make_cluster(settings=settings, patient=False)
         if not reserve:
             for node in cluster.nodes:
                 node.environment["KVORUM_DATABASE__RESERVE_BYTES"] = "0"

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.harness import PATIENT_CLUSTER, Cluster, Node
 from tests.support.tools import skip_without
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
@@ -21,13 +20,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from tests.support.harness import Cluster, Node
+
 
 @pytest.mark.extended
 async def test_write_survives_sigkill_of_all_nodes_right_after_its_acknowledgement(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Five times: write through another node, kill all as soon as the reply is here, restart, read it on every node."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     wanted: dict[bytes, bytes] = {}
     for number in range(5):
         await cluster.serve()
@@ -101,7 +102,7 @@ async def test_fdatasync_ends_on_a_quorum_before_every_acknowledgement(
 
     Both the calls and the client are timed by the same clock of this machine.
     """
-    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
+    cluster = make_cluster()
     leader = await cluster.serve()
     follower, *_ = await cluster.followers()
     tracers = [Tracer(node, tmp_path / f"strace{number}") for number, node in enumerate(cluster.nodes)]

@@ -26,7 +26,7 @@ STAMP = b"." * 10
 
 async def test_counter_and_appends_end_exact_under_leader_kills(make_cluster: Callable[..., Cluster]) -> None:
     """Three leaders are killed in turn; every increment and every append is there once, and none failed."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     increments = appends = 0
     stopping = asyncio.Event()

@@ -27,7 +27,7 @@ from kvorum.peers.frames import (
 )
 from kvorum.raft import codec
 from kvorum.raft.messages import AppendReply, AppendRequest, CommitNotice, Heartbeat, HeartbeatReply
-from tests.support.harness import PATIENT_CLUSTER, Writers
+from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import raw_connection, set_key
 
@@ -50,7 +50,7 @@ async def read_handshake(reader: StreamReader) -> tuple[int, bytes]:
 @pytest.mark.extended
 async def test_peer_that_says_a_node_was_removed_removes_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """The leader is gone, and what listens in its place refuses everybody: two of three go on, and show it."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     gone = await cluster.serve()
     number, cluster_id = str(cluster.nodes.index(gone)), gone.page()["cluster_id"]
     survivors = await cluster.followers()
@@ -158,7 +158,7 @@ async def test_second_process_on_a_copy_of_a_members_data_is_not_let_in(make_clu
 
 async def test_forged_frames_of_a_member_are_dropped_and_counted(make_cluster: Callable[..., Cluster]) -> None:
     """Answers beyond the leader's log, a second leader of the same term, and bytes that are no frame of their kind."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)  # the lies are lies only in this term
+    cluster = make_cluster()  # the lies are lies only in this term
     leader = await cluster.serve()
     member, other = await cluster.followers()
     now = leader.page()

@@ -15,7 +15,7 @@ pytestmark = pytest.mark.process
 
 async def test_new_cluster_lets_nobody_in(make_cluster) -> None:
     """Nor does a node that joins it with an empty disk; once an administrator has opened it, it stays open."""
-    cluster = make_cluster(3, "[cluster]\nform_closed = true")
+    cluster = make_cluster(3, "[cluster]\nform_closed = true", patient=False)
     cluster.start()
     await asyncio.gather(*map(refused_at_last, cluster.nodes))
     await cluster.settled()

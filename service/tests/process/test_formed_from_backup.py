@@ -112,7 +112,7 @@ async def has_failed(node, why):
 
 async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None:
     """Later writes outlast restarts and the first node's disk; only when all disks are lost is it restored again."""
-    cluster = make_cluster(3, restoring(f"{saved.prefix}/", saved.key))
+    cluster = make_cluster(3, restoring(f"{saved.prefix}/", saved.key), patient=False)
     cluster.start()
     await cluster.is_one(saved.wanted)
     first = cluster.nodes[0]
@@ -227,7 +227,7 @@ async def test_restore_that_is_killed_or_stopped_begins_again(saved, store, make
 @pytest.mark.extended
 async def test_data_that_turns_up_ends_the_restore(store, make_cluster) -> None:
     """The peers' cluster comes back while the first node reads the backup: it joins that, and drops what it read."""
-    cluster = make_cluster(3)
+    cluster = make_cluster(3, patient=False)
     wanted = await write(await cluster.serve(), 5)
     await cluster.all_vote()
     cluster.kill()

@@ -249,7 +249,7 @@ def test_write_that_does_not_fit_is_refused_and_smaller_ones_are_taken(tmp_path)
 @pytest.mark.parametrize("nodes", [1, 3])
 async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluster, nodes):
     """Each node has a volume of its own, and all fill up together."""
-    cluster = make_cluster(nodes, DEFAULT_SEGMENTS)
+    cluster = make_cluster(nodes, DEFAULT_SEGMENTS, patient=False)
     with volumes_of(cluster) as volumes:
         await cluster.serve()
         with kvorum.connect(url_of(cluster)) as db:
@@ -267,7 +267,7 @@ async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluste
 
 async def test_leader_with_other_files_on_its_volume_stops_no_cluster(make_cluster):
     """The followers have room, so the leader takes writes although it has less than its headroom."""
-    cluster = make_cluster(settings=DEFAULT_SEGMENTS)
+    cluster = make_cluster(settings=DEFAULT_SEGMENTS, patient=False)
     with volumes_of(cluster) as volumes:
         fill(volumes[cluster.nodes.index(await cluster.serve())], leave=VOLUME // 16)
         with kvorum.connect(url_of(cluster)) as db:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 async def test_three_nodes_become_five_and_three_again_under_load(make_cluster: Callable[..., Cluster]) -> None:
     """Learners join and are promoted by themselves, the leader is removed too; no acknowledged write is lost."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     old = list(cluster.nodes)
     async with Writers(old[:1], 3) as writers:
@@ -151,7 +151,7 @@ async def _is(node: Node, standing: str) -> bool:
 @pytest.mark.extended
 async def test_two_disks_wiped_one_after_the_other_nothing_is_lost(make_cluster: Callable[..., Cluster]) -> None:
     """A node with an empty disk comes back by itself as a learner and becomes a voter; then the next one may."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     async with Writers(cluster.nodes[2:], 3) as writers:
         await writers.acknowledged(200)
@@ -171,7 +171,7 @@ async def test_two_disks_wiped_one_after_the_other_nothing_is_lost(make_cluster:
 
 async def test_planned_stop_of_the_leader_under_load_fails_no_write(make_cluster: Callable[..., Cluster]) -> None:
     """Leadership moves first, so that writers on the other nodes hear of no failure and hardly of a pause."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     others = [node for node in cluster.nodes if node is not leader]
     async with Writers(others, 4) as writers, Writers([leader], 2, b"leader") as own:
@@ -195,7 +195,7 @@ async def test_newcomer_that_nobody_added_is_not_born_beside_the_cluster(
     make_cluster: Callable[..., Cluster], *, restarted: bool
 ) -> None:
     """Three empty nodes with a longer file wait to be added, though they are a majority of their own file."""
-    cluster = make_cluster(2)
+    cluster = make_cluster(2, patient=False)
     await cluster.serve()
     nodes = newcomers(cluster, 3)
     for node in nodes:

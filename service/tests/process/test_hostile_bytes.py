@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
+from tests.support.harness import Cluster, Node, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import encode, get_status, ping, raw_connection, set_key
 
@@ -102,7 +102,7 @@ async def test_bad_bytes_on_peer_and_http_ports_do_not_disturb_the_cluster(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """No election, no lost write, while rubbish arrives where nodes talk to each other."""
-    cluster = make_cluster(settings=PATIENT_CLUSTER, step_aside=False)
+    cluster = make_cluster()
     leader = await cluster.serve()
     before = await leader.call(get_status())
 

@@ -29,7 +29,7 @@ PATIENT = "[reads]\nmax_staleness_ms = 60000\n"
 @pytest.mark.extended
 async def test_paused_follower_catches_up_without_an_election(make_cluster: Callable[..., Cluster]) -> None:
     """A follower stopped for longer than the election timeout gets what it missed and does not depose the leader."""
-    cluster = make_cluster(settings="[consensus]\nelection_timeout_ms = 2000\n", step_aside=False)
+    cluster = make_cluster(settings="[consensus]\nelection_timeout_ms = 2000\n")
     leader = await cluster.serve()
     follower, other = await cluster.followers()
     before = await leader.status()
@@ -54,7 +54,7 @@ async def test_paused_leader_is_replaced_and_serves_nothing_stale_afterwards(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """A leader that slept through its own deposition answers a linearizable read with what was written meanwhile."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     others = await cluster.followers()
     await leader.call(set_key(b"k", b"old"))
@@ -96,7 +96,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     Local reads, diagnostics and pings go on; a linearizable read is refused; and once one more node is
     back everything works again, refused writes are absent and unknown ones were decided equally everywhere.
     """
-    cluster = make_cluster(settings=PATIENT)
+    cluster = make_cluster(settings=PATIENT, patient=False)
     leader = await cluster.serve()
     last = leader if survivor == "leader" else (await cluster.followers())[0]
     await last.call(set_key(b"k", b"v"))
@@ -149,7 +149,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
 
 async def test_local_read_without_contact_becomes_stale(make_cluster: Callable[..., Cluster]) -> None:
     """A follower that has heard of no leader for longer than max_staleness_ms refuses local reads with STALE."""
-    cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 3000\n")
+    cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 3000\n", patient=False)
     await cluster.serve()
     last, *_ = await cluster.followers()
     await last.call(set_key(b"k", b"v"))
@@ -174,7 +174,7 @@ async def test_local_read_without_contact_becomes_stale(make_cluster: Callable[.
 async def test_short_deadline_is_kept_without_a_quorum(make_cluster: Callable[..., Cluster]) -> None:
     """A request's own deadline_ms shortens every wait: those of the nodes would outlast the test."""
     endless = "[limits]\nrequest_timeout_ms = 600000\n[cluster]\nleader_discovery_timeout_ms = 600000\n"
-    cluster = make_cluster(settings=endless)
+    cluster = make_cluster(settings=endless, patient=False)
     leader = await cluster.serve()
     for node in cluster.nodes:
         if node is not leader:

@@ -82,7 +82,7 @@ class Writers:
 @pytest.mark.extended
 async def test_no_client_notices_that_leadership_moves(make_cluster: Callable[..., Cluster]) -> None:
     """Six moves and one planned stop of the leader under ten clients: no failed call, exact counters, seven terms."""
-    cluster = make_cluster(settings=SETTINGS, step_aside=False)
+    cluster = make_cluster(settings=SETTINGS)
     leader = await cluster.serve()
     first_term = leader.page()["term"]
     writers = Writers(cluster)

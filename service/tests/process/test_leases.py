@@ -90,7 +90,7 @@ async def test_no_lease_ends_early_while_leaders_die_and_all_end_afterwards(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Sixteen clients renew through three kills of the leader; then they stop, and every key goes."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     stopping = asyncio.Event()
     holders = [Holder(cluster, number) for number in range(CLIENTS)]
@@ -168,7 +168,7 @@ async def test_keys_with_a_time_of_their_own_survive_a_dead_leader_and_then_end(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Rewriting a key gives it its time again; the next leader goes on with the clock in the log."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     async with client_of(cluster) as client:
         for number in range(200):

@@ -100,7 +100,7 @@ async def test_history_through_all_nodes_across_leader_kills_is_linearizable(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """6,000 operations of 12 clients and more, six leaders killed: the checker finds a legal order for each key."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     recorder = Recorder(cluster.nodes)
 

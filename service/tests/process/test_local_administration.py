@@ -93,7 +93,9 @@ def test_command_behind_a_tunnel_needs_a_token(closed, encrypted):
 
 async def test_node_that_may_have_missed_the_closing_serves_no_address(make_cluster, tmp_path):
     """While the cluster is open, addresses count: on a follower that no client has asked, and on one left alone."""
-    cluster = make_cluster(3, "[consensus]\nelection_timeout_ms = 500\n[cluster]\nleader_discovery_timeout_ms = 2000")
+    cluster = make_cluster(
+        3, "[consensus]\nelection_timeout_ms = 500\n[cluster]\nleader_discovery_timeout_ms = 2000", patient=False
+    )
     leader = await cluster.serve()
     left, other = await cluster.followers()
 

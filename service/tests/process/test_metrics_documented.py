@@ -37,7 +37,9 @@ async def test_metrics_page_and_running_nodes_agree(make_cluster: Callable[..., 
 
 async def test_metrics_of_a_cluster_tell_what_happened(make_cluster: Callable[..., Cluster]) -> None:
     """After a leader was killed: voters out of reach, an election won, failed heartbeats, commits timed."""
-    cluster = make_cluster(settings="[cluster]\nnode_timeout_ms = 1000\nhealth_check_interval_ms = 200\n")
+    cluster = make_cluster(
+        settings="[cluster]\nnode_timeout_ms = 1000\nhealth_check_interval_ms = 200\n", patient=False
+    )
     killed = await cluster.serve()
     victim = cluster.nodes.index(killed)
     killed.kill()

@@ -44,7 +44,7 @@ async def test_version_waits_for_the_last_member_and_refuses_earlier_releases_af
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Who holds it back is named; after its upgrade the version rises by itself, and an earlier release stays out."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     last = cluster.nodes[2]
     last.environment = of_earlier_release(tmp_path)
     await cluster.serve()

@@ -13,7 +13,7 @@ from tests.support.harness import Cluster
 async def test_calls_and_watch_leave_a_frozen_node_by_the_members_names(tmp_path, role):
     """Without the client's own search they would wait for minutes, because an attempt has that long here."""
     authority = Authority(tmp_path / "tls")
-    with Cluster(tmp_path, 3, authority.settings("localhost", "127.0.0.1")) as cluster:
+    with Cluster(tmp_path, 3, authority.settings("localhost", "127.0.0.1"), patient=False) as cluster:
         for node in cluster.nodes:
             node.start()
         leader = await cluster.leader()

@@ -35,7 +35,7 @@ async def test_cluster_is_formed_without_a_node_that_is_given_up_and_never_a_sec
     Then one of the two disks is lost, and the other one is away. The node that was missing is no majority with the
     empty one: they wait. Once the last disk is back there still is no quorum, but all that was acknowledged.
     """
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     first, second, third = cluster.nodes
     second.start("--form-without", "2")
     assert second.wait() == 1
@@ -73,7 +73,7 @@ async def test_first_node_forms_no_second_cluster_when_it_has_lost_its_disk(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """Two of three disks are lost. The two empty nodes wait for the third one, whatever the flag says of another."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     first, second, third = cluster.nodes
     written = await write(await cluster.serve(), 20)
     await cluster.holds(written)  # a majority acknowledges, and the third node alone is to keep everything
@@ -105,7 +105,7 @@ async def test_wiped_member_that_is_started_with_a_list_of_only_itself_forms_no_
 
     Clients share their calls out among all listed nodes: behind two clusters their writes would seem to be lost.
     """
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     written = await write(await cluster.serve(), 20)
     cluster_id = cluster.nodes[0].page()["cluster_id"]
     for number in (1, 0):

@@ -18,7 +18,7 @@ pytestmark = pytest.mark.process
 @pytest.mark.extended
 async def test_status_and_console_name_a_starved_node_until_it_recovers(make_cluster, monkeypatch):
     """One address is enough. A console that cannot reach the node, as through a port-forward, hears it from a peer."""
-    cluster, leader = await started(make_cluster, nodes=3)
+    cluster, leader = await started(make_cluster, nodes=3, patient=False)
     sick, _ = await cluster.followers()
     number, real = cluster.nodes.index(sick), LocalSource.status_client
     sentences = "is sick (cpu): it gets too little CPU time. It has stepped aside"

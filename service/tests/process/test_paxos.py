@@ -16,7 +16,7 @@ PAXOS = '[consensus]\nalgorithm = "paxos"\n'
 
 async def test_paxos_keeps_every_acknowledged_write_over_failovers(make_cluster: Callable[..., Cluster]) -> None:
     """A killed leader, a member that lost its disk, and a restart of all nodes cost no write that was acknowledged."""
-    cluster = make_cluster(settings=PAXOS)
+    cluster = make_cluster(settings=PAXOS, patient=False)
     first = await cluster.serve()
     assert "paxos" == first.page()["algorithm"]
     async with Writers(cluster.nodes, 3) as writers:
@@ -38,7 +38,7 @@ async def test_paxos_keeps_every_acknowledged_write_over_failovers(make_cluster:
 
 async def test_cluster_keeps_its_algorithm(make_cluster: Callable[..., Cluster]) -> None:
     """A member with another setting does not start, and an empty node with another setting is not taken in."""
-    cluster = make_cluster(settings=PAXOS)
+    cluster = make_cluster(settings=PAXOS, patient=False)
     await cluster.serve()
     await cluster.all_vote()
     other = (await cluster.followers())[0]

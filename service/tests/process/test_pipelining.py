@@ -83,7 +83,7 @@ async def test_thousand_pipelined_writes_across_a_leader_kill_keep_order_and_tru
     make_cluster: Callable[..., Cluster], *, through_leader: bool
 ) -> None:
     """The history of the one key they all write shows each effect at its version: none out of order, none untrue."""
-    cluster = make_cluster(settings=PATIENT_CALLS)
+    cluster = make_cluster(settings=PATIENT_CALLS, patient=False)
     leader = await cluster.serve()
     follower, *_ = await cluster.followers()
     first = (await leader.call(get_read_version())).number(1)

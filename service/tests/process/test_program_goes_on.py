@@ -79,7 +79,7 @@ class Program:
 @pytest.mark.extended
 async def test_counters_are_exact_after_lost_leaders_a_pause_and_a_move(make_cluster: Callable[..., Cluster]) -> None:
     """Nothing is counted twice or lost, and no call fails; the program knows only addresses that are gone by then."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     old = list(cluster.nodes)
     program = Program(f"kvorum://{','.join(node.endpoint for node in old)}/app?timeout=120")

@@ -140,7 +140,7 @@ async def test_prometheus_fills_every_panel_and_sees_the_leader_change(
     make_cluster: Callable[..., Cluster], look: Callable[[Cluster], Prometheus]
 ) -> None:
     """With load, and a killed leader: the alerts on it come, and every query of the dashboard has numbers."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     killed = await cluster.serve()
     async with kvorum.connect_async(f"kvorum://{killed.endpoint}/shop?timeout=60") as db:
         await (queue := kvorum.AsyncQueue(db, "orders")).put("nobody takes it")

@@ -57,7 +57,7 @@ def connect(*nodes):
 
 async def test_every_node_counts_jobs_and_goes_on_without_the_leader(make_cluster):
     """All states of tasks and plain queues, as the manual lists them; a node that is not up to date says nothing."""
-    cluster, leader = await started(make_cluster, nodes=3)
+    cluster, leader = await started(make_cluster, nodes=3, patient=False)
     one_each = dict.fromkeys(("waiting", "delayed", "running", "dead"), 1)
 
     def is_whole(page):

@@ -19,7 +19,7 @@ def relocate(cluster, *flags):
 async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(algorithm, make_cluster) -> None:
     """One node lags, and only one other has the last writes. The refusal names the command; a second run is idle."""
     settings = f'[consensus]\nalgorithm = "{algorithm}"\n'
-    old, new = make_cluster(settings=settings), make_cluster(settings=settings)
+    old, new = make_cluster(settings=settings, patient=False), make_cluster(settings=settings, patient=False)
     leader = await old.serve()
     await old.all_vote()
     behind, _ = await old.followers()
@@ -51,7 +51,7 @@ async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(alg
 
 async def test_relocated_copy_takes_no_part_in_the_original_cluster(make_cluster) -> None:
     """It is refused while the original answers. Forced, with the other originals in its list, they turn it away."""
-    originals, copies = make_cluster(), make_cluster()
+    originals, copies = make_cluster(patient=False), make_cluster(patient=False)
     leader = await originals.serve()
     await originals.all_vote()
     original, _ = await originals.followers()

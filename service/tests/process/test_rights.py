@@ -285,7 +285,7 @@ def test_a_right_ends_on_every_node(closed: Closed) -> None:
 
 def test_node_that_hears_no_leader_trusts_no_right(make_cluster) -> None:
     """What was taken away meanwhile it cannot know, and reads of the past need no leader."""
-    cluster = make_cluster(3, "[reads]\nmax_staleness_ms = 1000")
+    cluster = make_cluster(3, "[reads]\nmax_staleness_ms = 1000", patient=False)
     asyncio.run(cluster.serve())
     closed, (cut_off, *others) = Closed(cluster), cluster.nodes
     with closed.client(cut_off) as client:

@@ -359,7 +359,7 @@ def check(history: Sequence[Transaction]) -> str:
 
 async def test_transactions_are_strictly_serializable_while_leaders_die(make_cluster: Callable[..., Cluster]) -> None:
     """Every check accepts the history of 20 clients, whose transactions overlap and conflict all the time."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     recorder = Recorder(cluster)
 
@@ -392,7 +392,7 @@ async def test_transactions_are_strictly_serializable_while_leaders_die(make_clu
 @pytest.mark.extended
 async def test_conflicts_that_nodes_miss_are_noticed(make_cluster: Callable[..., Cluster]) -> None:
     """The same clients on nodes with a seeded bug: the history has no serial order."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     paths = os.pathsep.join(str(Path(__file__).resolve().parents[3] / folder) for folder in ("service", "client"))
     for node in cluster.nodes:
         node.program = [sys.executable, "-m", "kvorum_sim.seeded_bugs.command", "conflicts inside a group missed"]

@@ -176,7 +176,7 @@ async def test_snapshot_of_a_node_without_a_quorum_is_refused_unless_a_stale_one
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:
     """The last node does not pass off its state as that of the cluster; who asks for it by name gets it."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     last = await cluster.serve()
     assert (await last.call(set_key(b"k", b"v"))).ok
     for node in await cluster.followers():

@@ -7,11 +7,11 @@ import threading
 import pytest
 
 import kvorum
-from kvorum.testing import LocalCluster
 from kvorum_client.database._aio import standby
 from kvorum_client.database._blocking.loop_thread import LoopThread, loop_thread
 from kvorum_client.toolkit import Bridge
 from tests.process.shops import WAIT_S, until
+from tests.support.patience import PatientCluster
 
 
 @contextlib.contextmanager
@@ -46,7 +46,7 @@ def test_hung_program_loses_its_lease(monkeypatch):
 
 def test_standby_knows_the_members_and_tells_of_a_lease_that_is_gone(tmp_path):
     """The node of the URL is dead by the first renewal."""
-    with LocalCluster(tmp_path) as cluster:
+    with PatientCluster(tmp_path) as cluster:
         cluster.start()
         given = next(node for node in cluster.nodes if node is not cluster.leader())
         with kvorum.connect(f"kvorum://{given.endpoint}?timeout={WAIT_S}") as db:

@@ -69,7 +69,7 @@ async def test_fresh_cluster_takes_its_first_write_without_an_election_timeout_t
 
 async def test_cluster_with_a_long_election_timeout_fails_over(make_cluster: Callable[..., Cluster]) -> None:
     """With the 5,000 ms of existing files; sim/test_time_bounds.py says how soon."""
-    cluster = make_cluster(settings=FILE_OF_THE_PREDECESSOR)
+    cluster = make_cluster(settings=FILE_OF_THE_PREDECESSOR, patient=False)
     leader = await cluster.serve()
     await cluster.all_vote()
     survivor, _ = await cluster.followers()
@@ -164,7 +164,7 @@ async def test_localhost_works_in_both_address_families(alone: Callable[..., Nod
 @pytest.mark.fresh_interpreter
 async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Cluster]) -> None:
     """Exit status 0 within the grace time, ports free at once, and a restart has everything."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     await leader.call(set_key(b"k", b"v"))
 
@@ -178,7 +178,7 @@ async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Clust
 
 async def test_sigterm_answers_what_is_in_flight_with_a_true_outcome(make_cluster: Callable[..., Cluster]) -> None:
     """500 writes are pipelined when SIGTERM arrives: each acknowledged one is there, each refused one is not."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     leader = await cluster.serve()
     async with await leader.connect() as connection:
         futures = [connection.submit(set_key(b"k%03d" % number, b"v")) for number in range(500)]

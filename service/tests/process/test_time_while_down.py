@@ -34,7 +34,7 @@ def test_file_has_lost_what_ran_out_while_it_was_closed(tmp_path):
 @pytest.mark.parametrize(("settings", "kept"), [("", []), ("[expiry]\ncount_downtime = false", ["login"])])
 async def test_cluster_that_was_down_serves_no_expired_login(make_cluster, settings, kept):
     """Unless it keeps the old rule. A lease gets its time again."""
-    cluster = make_cluster(3, settings)
+    cluster = make_cluster(3, settings, patient=False)
     await cluster.serve()
     url = "kvorum://" + ",".join(node.endpoint for node in cluster.nodes) + "?timeout=100&values=bytes"
     async with kvorum.connect_async(url) as db:

@@ -225,7 +225,7 @@ async def test_nodes_take_up_encryption_one_after_the_other(
 ) -> None:
     """Accept, use, require: each a restart of every node, while a client writes without a single error."""
     authority = Authority(tmp_path / "tls")
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     plain = cluster.config.read_text()
     await cluster.serve()
     written = 0

@@ -23,7 +23,7 @@ async def test_watch_ends_where_no_leader_is_heard_and_where_the_node_was_remove
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Long before its own time is over; a node that stops does not wait for it either."""
-    cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 2000\n")
+    cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 2000\n", patient=False)
     await cluster.serve()
     version = (await cluster.nodes[0].call(get_read_version())).number(1)
     follower = (await cluster.followers())[0]

@@ -93,7 +93,7 @@ async def test_every_watcher_has_the_exact_history_of_its_ranges(
     make_cluster: Callable[..., Cluster], watched: int, writer_count: int, pause_s: float, step: int
 ) -> None:
     """One for each watched prefix, and one that sees everything. Each kill and each start follows ``step`` changes."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     prefixes = [b"%02d/" % number for number in range(WATCHERS)]
     endpoints = [node.endpoint for node in cluster.nodes]

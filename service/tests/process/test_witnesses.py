@@ -12,6 +12,7 @@ from kvorum_client._base import times
 from kvorum_client._calls import witnesses
 from kvorum_client._connections import line
 from kvorum_client.backends.cache import Cache
+from tests.support.patience import PatientCluster
 from tests.support.waiting import until
 
 ROUNDS = "kvorum_raft_read_index_duration_seconds_count"
@@ -42,14 +43,15 @@ def cluster(request, tmp_path, monkeypatch):
     monkeypatch.setattr(line, "PATIENCE_S", 0.3)
     monkeypatch.setattr(line, "LEND_S", 10_000)
     monkeypatch.setattr(witnesses, "CROWDED_S", math.inf)
-    with LocalCluster(tmp_path, size=getattr(request, "param", 3)) as made:
+    cluster_class, size = getattr(request, "param", (PatientCluster, 3))
+    with cluster_class(tmp_path, size=size) as made:
         made.start()
         made.leader()
         yield made
 
 
 @pytest.mark.extended(after=1)
-@pytest.mark.parametrize("cluster", [3, 5], indirect=True)
+@pytest.mark.parametrize("cluster", [(PatientCluster, 3), (PatientCluster, 5)], indirect=True, ids=["3", "5"])
 def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(cluster):
     """One address is enough. The option keeps a program at that address."""
     leader = cluster.leader()
@@ -74,6 +76,7 @@ def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(cluster):
 
 
 @pytest.mark.extended
+@pytest.mark.parametrize("cluster", [(LocalCluster, 3)], indirect=True, ids=["3"])
 def test_no_read_is_old_while_each_node_freezes_in_turn(cluster):
     """Afterwards the reader has a witness again."""
     with kvorum.connect(cluster.url) as reader, kvorum.connect(cluster.url) as writer:

@@ -12,7 +12,7 @@ from tests.unit.console.conftest import console
 @pytest.mark.extended
 async def test_old_nodes_show_their_members_and_no_keys(make_cluster) -> None:
     """During the upgrade, a new node shows the old ones too."""
-    cluster = make_cluster(2)
+    cluster = make_cluster(2, patient=False)
     old, new = cluster.nodes
     old.program = SECOND.program
     await cluster.serve()

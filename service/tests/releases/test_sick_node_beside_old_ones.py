@@ -40,7 +40,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
 @pytest.mark.parametrize("release", as_programs([FIFTH, TODAY]))
 async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp_path, release):
     """The program loses no write and no lock. The client that never retries is served, and the node stays ready."""
-    cluster, slow, done = make_cluster(), tmp_path / "slow", tmp_path / "done"
+    cluster, slow, done = make_cluster(patient=False), tmp_path / "slow", tmp_path / "done"
     sick, *peers = cluster.nodes
     (tmp_path / "sitecustomize.py").write_text(SLOW_DISK)
     sick.environment = {"PYTHONPATH": str(tmp_path), "SLOW_FILE": str(slow)}

@@ -35,7 +35,7 @@ def running(command):
 @each_release
 async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -> None:
     """The old client counts throughout. Mixed nodes agree on the data, and one goes back before the version rises."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     for node in cluster.nodes:
         node.program = release.program
     await cluster.serve()
@@ -78,7 +78,7 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
 @pytest.mark.extended
 async def test_killed_leaders_of_a_mixed_cluster_are_replaced(make_cluster) -> None:
     """The node of 0.4.0 waits for its election timeout, the others do not; no acknowledged write is lost."""
-    cluster = make_cluster()
+    cluster = make_cluster(patient=False)
     cluster.nodes[0].program = FOURTH.program
     await cluster.serve()
     await cluster.all_vote()

@@ -74,7 +74,7 @@ def write_copies(release: Release, endpoints: str, **environment: str) -> str:
 async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     """One half is written before a clean stop and a cut of the log, the other half before a kill."""
     folder.mkdir()
-    cluster = Cluster(folder, nodes, SETTINGS)
+    cluster = Cluster(folder, nodes, SETTINGS, patient=False)
     first = cluster.nodes[0]
     if nodes == 1:
         first.arguments = ["-d", str(cluster.data_directory(0)), "-p", str(first.port), "--log-dir", "-"]

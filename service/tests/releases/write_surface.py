@@ -9,7 +9,7 @@ import tempfile
 from pathlib import Path
 
 from tests.releases.released import EARLIER, FIXTURES, TODAY, Release, output
-from tests.support.harness import PATIENT_CLUSTER, Cluster
+from tests.support.harness import Cluster
 
 RELEASES = (*EARLIER, TODAY)
 
@@ -22,7 +22,7 @@ def pinned(release: Release) -> dict[str, str]:
 
 async def surface_of(release: Release, folder: Path, names=()) -> dict[str, str]:
     """What a release and three of its nodes offer; it is also asked for the Python names among ``names``."""
-    cluster = Cluster(folder, 3, PATIENT_CLUSTER)
+    cluster = Cluster(folder, 3)
     for node in cluster.nodes:
         node.program = release.program
     try:

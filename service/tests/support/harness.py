@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 from kvorum.testing import LocalCluster, NodeProcess, find_free_ports
 from kvorum.testing.settling import is_settled
 from tests.support.fork_server import KVORUM, hasty, run
+from tests.support.patience import with_patience
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, get_status, set_key
 
@@ -124,8 +125,10 @@ class Node(NodeProcess):
 class Cluster(LocalCluster):
     """Nodes that find their data by the configuration file, and what must become true of them."""
 
-    def __init__(self, folder: Path, nodes: int = 3, settings: str = "") -> None:
+    def __init__(self, folder: Path, nodes: int = 3, settings: str = "", *, patient: bool = True) -> None:
         self.folder = folder
+        if patient and nodes > 1:
+            settings = with_patience(settings)
         wal = "" if "[wal]" in settings else SMALL_SEGMENTS
         super().__init__(folder, size=nodes, settings=f"\n{settings}\n{wal}\n")
 
@@ -315,10 +318,6 @@ async def take_no_write(nodes: Sequence[Node], seconds: float = 3.0) -> None:
     call = set_key(b"nobody", b"takes this", deadline_ms=int(seconds * 1000))
     for node, reply in zip(nodes, await asyncio.gather(*(node.call(call) for node in nodes)), strict=True):
         assert reply.code in {"UNAVAILABLE", "TIMEOUT"}, f"{node}: {reply}"
-
-
-PATIENT_CLUSTER = "[consensus]\nelection_timeout_ms = 4000\n"
-"""For tests that allow no election: a machine that stalls for a second must not look like a leader that is gone."""
 
 
 # --- load ----------------------------------------------------------------------------------------------------------

@@ -12,9 +12,10 @@ import pytest
 from playwright.sync_api import sync_playwright
 
 import kvorum
-from kvorum.testing import LocalCluster, wait_for
+from kvorum.testing import wait_for
 from tests.process.browser.tab import TOKENS, WIDE, Tab
 from tests.support.downloads import downloaded
+from tests.support.patience import PatientCluster
 from tests.support.tools import require
 
 ACCESS = """
@@ -56,7 +57,13 @@ def axe(browser):
 
 
 @pytest.fixture(scope="module")
-def nodes(browser, tmp_path_factory):
+def cluster_class():
+    """A file with tests of failover overrides this fixture."""
+    return PatientCluster
+
+
+@pytest.fixture(scope="module")
+def nodes(browser, cluster_class, tmp_path_factory):
     folder = tmp_path_factory.mktemp("console")
     for name, content in (TOKENS | {"access.toml": ACCESS}).items():
         (folder / name).write_text(content)
@@ -69,7 +76,7 @@ def nodes(browser, tmp_path_factory):
                 return True
 
     settings = f'[access]\nfile = "{folder}/access.toml"\n[quota]\nsoft_limit_bytes = {2**33}\n'
-    with LocalCluster(folder, settings=settings) as nodes:
+    with cluster_class(folder, settings=settings) as nodes:
         nodes.start()
         nodes.leader()
         wait_for(lambda: all(node.ready() and is_closed(node) for node in nodes.nodes), "closed cluster", nodes.nodes)

@@ -3,7 +3,13 @@
 import pytest
 from playwright.sync_api import expect
 
+from kvorum.testing import LocalCluster
 from tests.support.starving import starved
+
+
+@pytest.fixture(scope="module")
+def cluster_class():
+    return LocalCluster
 
 
 @pytest.mark.extended
