@@ -174,7 +174,7 @@ class Rights:
     def _refusal(self, right: str, family: bytes | None = None) -> Refusal:
         if self._blocked is not None:
             return self._blocked
-        where = "" if right == Right.ADMIN else " SUBSPACE"
+        where = "" if right == Right.ADMIN else " SUBSPACE. For raw keys, write --prefix PREFIX in place of SUBSPACE"
         what = "this is for administrators" if right == Right.ADMIN else f"this needs the right to {right}"
         if family is not None:
             name = (family or DEFAULT_FAMILY_NAME).decode(errors="replace")
@@ -186,6 +186,8 @@ class Rights:
                 "An administrator makes a user with kvorum user add NAME, and gives the right with "
                 f"kvorum grant NAME {right}{where}"
             )
+            if right != Right.ADMIN:
+                text += ". A client that cannot log in has the rights of the user anonymous (docs/thrift.md)"
             return Refusal(ErrorCode.UNAUTHENTICATED, text)
         text = f"{what}, which {self.user} does not have; an administrator gives it: kvorum grant {self.user} {right}"
         return Refusal(ErrorCode.PERMISSION_DENIED, text + where)
