@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Protocol, Self, cast
 
+from kvorum.core._advice import how_to_install
 from kvorum.core.engines import ENGINES
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import StorageEngine
@@ -51,6 +52,6 @@ def open_engine(name: str, path: Path, tuning: EngineTuning | None = None) -> En
     try:
         engine = cast("type[Engine]", import_module(ENGINES[name]).Engine)
     except ImportError as error:
-        msg = f"[database] engine = {name!r} is not installed ({error}): run `make {name}` in kvorum's source"
+        msg = f"[database] engine = {name!r} is not installed ({error}): {how_to_install(name)}"
         raise StartupError(msg) from error
     return engine.open(path, tuning)

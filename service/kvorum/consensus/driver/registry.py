@@ -5,6 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
+from kvorum.core._advice import how_to_install
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.errors import StartupError
 
@@ -26,5 +27,5 @@ def machine_factory(algorithm: str) -> MachineFactory:
     try:
         return cast("MachineFactory", import_module(known.module).create_machine)
     except ImportError as error:
-        msg = f"[consensus] algorithm = {algorithm!r}: {error}; run `make {algorithm}` in kvorum's source"
+        msg = f"[consensus] algorithm = {algorithm!r}: {error}; {how_to_install(algorithm)}"
         raise StartupError(msg) from error
