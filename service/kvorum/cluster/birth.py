@@ -71,6 +71,8 @@ class Listed:
     has_record: bool = False
     """Whether a genesis record tells if a cluster was formed before. Then only a majority of the pods has to answer."""
     backup: Backup | None = None
+    fixed_by: str = ""
+    """The consensus algorithm, if it cannot change the members. Then every pod has to answer."""
 
     @property
     def alone(self) -> bool:
@@ -102,10 +104,29 @@ def obstacle(
         patient: Whether to wait a little longer for peers that have not answered.
         caller: The cluster whose members call this node, if there is one: they count it among them.
     """
+    if existing := _existing_cluster(listed, answers, caller):
+        return existing
+    if listed.founder is None:
+        return "the size of the StatefulSet"
+    if node_id != listed.founder:
+        return f"node {listed.founder} to form the cluster"
+    silent = sorted({m.node_id for m in listed.members.members} - {node_id, *answers} - listed.without)
+    if not silent:
+        return "a few seconds to pass in which no member of another cluster calls" if patient and listed.alone else None
+    return _silent_nodes(listed, silent, len(answers) + 1, patient=patient)
+
+
+def _existing_cluster(listed: Listed, answers: Mapping[NodeId, bytes | None], caller: bytes | None) -> str | None:
+    """What to wait for if there is a cluster already; None if there is no sign of one."""
     held = {peer: cluster for peer, cluster in answers.items() if cluster is not None}
     if len(set(held.values())) > 1:
         told = ", ".join(f"node {peer} to {cluster.hex()}" for peer, cluster in sorted(held.items()))
         return f"its peers to agree: they belong to different clusters ({told}); correct the list of endpoints"
+    if held and listed.fixed_by:
+        return (
+            f"a seat in cluster {next(iter(held.values())).hex()}. A new pod or an empty volume never gets one, "
+            f"because {listed.fixed_by} cannot change the members: docs/operations/raftos.md"
+        )
     if held:
         return (
             f"the leader of cluster {next(iter(held.values())).hex()} to add this node. If the node is new: kvorum "
@@ -118,16 +139,16 @@ def obstacle(
             "it with the list and the --node-id that it has there. To make a new cluster here, remove it there first: "
             "kvorum member remove"
         )
-    if listed.founder is None:
-        return "the size of the StatefulSet"
-    if node_id != listed.founder:
-        return f"node {listed.founder} to form the cluster"
-    silent = sorted({m.node_id for m in listed.members.members} - {node_id, *answers} - listed.without)
-    if not silent:
-        return "a few seconds to pass in which no member of another cluster calls" if patient and listed.alone else None
+    return None
+
+
+def _silent_nodes(listed: Listed, silent: list[NodeId], empty_nodes: int, *, patient: bool) -> str | None:
+    """What to wait for while some listed nodes have not answered; None if the cluster can be formed without them."""
     names = ", ".join(f"node {peer}" for peer in silent)
+    if listed.fixed_by:
+        return f"all pods, because {listed.fixed_by} cannot add a member later; {names} did not answer yet"
     quorum = len(listed.members.members) // 2 + 1
-    if listed.has_record and len(answers) + 1 >= quorum and not patient:
+    if listed.has_record and empty_nodes >= quorum and not patient:
         return None
     if listed.has_record:
         return f"a majority of the pods; {names} did not answer yet"

@@ -37,7 +37,7 @@ class ScaleState(StrEnum):
     GROWING = "growing"  # wanted members have not joined yet
     CATCHING_UP = "catching_up"  # new members are still learners
     SHRINKING = "shrinking"  # some members are no longer wanted
-    BLOCKED = "blocked"  # a member is gone, but removing it would leave no reachable quorum
+    BLOCKED = "blocked"  # removing a gone member would leave no reachable quorum, or the members are fixed
     LEAVING = "leaving"  # this node is being removed
     HIBERNATING = "hibernating"  # scaled to 0: the members stay until the pods come back
     ENDING = "ending"  # the StatefulSet is being deleted, or is gone
@@ -129,6 +129,8 @@ class Situation:
     remove_after_s: float = 60.0
     pod_gone: bool = False
     """The object of this node's own pod was removed or replaced."""
+    fixed_by: str = ""
+    """The consensus algorithm, if it cannot change the members."""
 
     def has_seat(self, node_id: NodeId) -> bool:
         """Whether a node is a member."""
@@ -160,7 +162,9 @@ class Decision:
 
 def decide(situation: Situation) -> Decision:
     """Decide on one step. After each step the situation has changed, so decide again."""
-    return _lead(situation) if situation.stopping_s is None else _stop(situation, situation.stopping_s)
+    if situation.stopping_s is not None:
+        return _stop(situation, situation.stopping_s)
+    return _keep_members(situation) if situation.fixed_by else _lead(situation)
 
 
 def find_surplus(intent: Intent | None, seats: Iterable[Seat]) -> list[Seat]:
@@ -256,7 +260,34 @@ def _stop_at_size(s: Situation, intent: Intent) -> Decision:
         return Decision(ScaleState.UNKNOWN, "this pod is gone, and a successor needs its volume", Step.STOP, heir)
     if not intent.counts:
         return replace(_at_rest(intent), step=Step.STOP)
+    if s.fixed_by:
+        return _stop_as_member(s, intent)
     return _clear_seat(s, intent) or (_restart(s, intent) if intent.wants(s.own) else _leave(s, intent))
+
+
+def _stop_as_member(s: Situation, intent: Intent) -> Decision:
+    """Where the members are fixed, a pod that is scaled away stops as it does for a restart."""
+    restart = _restart(s, intent)
+    if intent.wants(s.own):
+        return restart
+    return replace(restart, state=ScaleState.BLOCKED, reason=_cannot_follow(s, intent))
+
+
+def _keep_members(s: Situation) -> Decision:
+    """Where the members are fixed, the leader reports any other size. Without a leader, every member does."""
+    intent, voters = s.intent, {seat.node_id for seat in s.seats if seat.voter}
+    reports = s.leads or (s.has_seat(s.own) and not s.leader_known)
+    if reports and intent is not None and intent.counts and voters != set(intent.ordinals()):
+        return Decision(ScaleState.BLOCKED, _cannot_follow(s, intent))
+    return _lead(replace(s, change_open=False))  # such an algorithm refuses changes although none is open
+
+
+def _cannot_follow(s: Situation, intent: Intent) -> str:
+    voters = ", ".join(str(seat.node_id) for seat in s.seats if seat.voter)
+    return (
+        f"{s.fixed_by} cannot follow the StatefulSet to replicas={intent.replicas}: the voters stay nodes {voters}. "
+        "Scale back, or install a new cluster"
+    )
 
 
 def _clear_seat(s: Situation, intent: Intent) -> Decision | None:

@@ -20,6 +20,7 @@ import structlog
 from kvorum.cluster.birth import Listed
 from kvorum.cluster.changes import MEMBERS_MAX, Action, Change
 from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
+from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
 from kvorum.kubernetes._own_pod import OwnPod
@@ -143,7 +144,9 @@ class Scaler:
         self._last: Decision = Decision(ScaleState.UNKNOWN, "nothing was read yet")
         has_record = api is not None and self._settings.genesis_config_map is not None
         own = Configuration.of([pod.member(pod.ordinal)])
-        self.listed = Listed(own, pod.birth_id, founder=None, has_record=has_record)
+        algorithm = settings.consensus.algorithm
+        fixed_by = "" if ALGORITHMS[algorithm].takes_changes else algorithm
+        self.listed = Listed(own, pod.birth_id, founder=None, has_record=has_record, fixed_by=fixed_by)
         self._kept: tuple[Term, float] = (-1, 0.0)
 
     # --- life ---
@@ -365,6 +368,7 @@ class Scaler:
             auto_leave=self._settings.auto_leave,
             remove_after_s=self._settings.remove_after_seconds,
             pod_gone=self._own_pod.is_gone,
+            fixed_by=self.listed.fixed_by,
         )
 
     # --- doing ---

@@ -10,12 +10,14 @@ from types import SimpleNamespace
 
 from kvorum.cluster.birth import Listed
 from kvorum.config.pod import Pod
-from kvorum.config.settings import Discovery, Settings
+from kvorum.config.settings import Consensus, Discovery, Settings
+from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster import Configuration
 from kvorum.kubernetes._turns import PodState
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.decision import GONE, Intent
 from kvorum.kubernetes.scaler import Scaler
+from kvorum_sim.process import Bounds
 from kvorum_sim.world import World, seat
 
 GRACE_S = 120.0
@@ -25,8 +27,8 @@ GRACE_S = 120.0
 class PodWorld(World):
     """Nodes that know nobody but themselves until their scaler has read who is wanted."""
 
-    def __init__(self, seed, *, nodes, has_record):
-        super().__init__(seed, nodes=nodes)
+    def __init__(self, seed, *, nodes, has_record, algorithm):
+        super().__init__(seed, nodes=nodes, bounds=Bounds(algorithm=algorithm))
         self._has_record = has_record
         self._files = {node_id: Configuration.of([seat(node_id)]) for node_id in range(nodes)}
 
@@ -89,11 +91,11 @@ class SimulatedApi:
 class StatefulSet:
     """Starts pods that are wanted and stops those that are not, all at once; a pod's volume outlives it."""
 
-    def __init__(self, seed, *, nodes, replicas, **discovery):
+    def __init__(self, seed, *, nodes, replicas, algorithm=DEFAULT, **discovery):
         self.discovery = Discovery(
             method="kubernetes", genesis_config_map="record", leader_endpoint_slice="leader", **discovery
         )
-        self.world = PodWorld(seed, nodes=nodes, has_record=self.discovery.api)
+        self.world = PodWorld(seed, nodes=nodes, has_record=self.discovery.api, algorithm=algorithm)
         self.replicas = replicas
         self.first = 0
         self.deleting = False
@@ -173,7 +175,9 @@ class StatefulSet:
         pod = SimulatedPod("kv", ordinal, "kv", "data", "local", 9090, 7090, f"10.0.0.{ordinal}")
         api = SimulatedApi(self) if self.discovery.api else None
         chance = random.Random(f"scaler {self.world.seed} {ordinal}")
-        scaler = Scaler(Settings(discovery=self.discovery), pod, api, process.loop, process.clock, chance)
+        settings = Settings(discovery=self.discovery, consensus=Consensus(algorithm=self.world.bounds.algorithm))
+        scaler = Scaler(settings, pod, api, process.loop, process.clock, chance)
+        process.cluster.birth.listed.fixed_by = scaler.listed.fixed_by
         scaler.listed = process.cluster.birth.listed
         self.scalers[ordinal] = scaler
         directory = SimpleNamespace(aside=Path("/nonexistent"))
