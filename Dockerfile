@@ -2,6 +2,12 @@
 #
 #   docker build -t kvorum:dev .
 #
+# Another target adds raftos and aiorocksdb, on base images of Debian (docs/operations/raftos.md):
+#
+#   docker build --target raftos-aiorocksdb -t kvorum:raftos-aiorocksdb .
+#
+# BuildKit and Buildah skip the stages that a target doesn't need. Docker's legacy builder skips them with `--target run`.
+#
 # You can replace both base images by others with Python 3.11 to 3.14. Both need the same Python at the same path.
 ARG BASE_BUILD=python:3.14-slim-bookworm
 ARG BASE_RUN=python:3.14-slim-bookworm
@@ -30,7 +36,7 @@ RUN cd /opt/kvorum/lib/python3.*/site-packages \
     && find . -type f \( -name '*.pyx' -o -name '*.pxd' -o -name '*.pxi' -o -name '*.c' -o -name '*.h' \) -delete
 
 # --- run ----------------------------------------------------------------------------------------------------------------
-FROM ${BASE_RUN}
+FROM ${BASE_RUN} AS run
 
 # PYTHONDONTWRITEBYTECODE: the byte code exists already, and the root file system may be read-only.
 ENV PATH=/opt/kvorum/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin \
@@ -59,3 +65,31 @@ EXPOSE 9090 7090 8090
 # starts a single node with its data in /var/lib/kvorum. It logs to standard error only.
 ENTRYPOINT ["kvorum"]
 CMD ["serve", "--log-dir", "-"]
+
+# --- build-alternatives: raftos and aiorocksdb; a change of kvorum's source doesn't repeat this stage -----------------
+FROM ${BASE_BUILD} AS build-alternatives
+
+RUN apt-get update && apt-get install --yes --no-install-recommends g++ librocksdb-dev
+RUN python -m venv /opt/build
+COPY .ci/aiorocksdb /src/build-aiorocksdb
+# Only the binding is compiled. RocksDB itself is Debian's optimised library.
+RUN CPPFLAGS='-O1 -g0' /opt/build/bin/python /src/build-aiorocksdb
+
+# raftos pins dependencies that no longer build. It works with a newer msgpack.
+RUN /opt/build/bin/pip --disable-pip-version-check install --no-cache-dir --no-deps raftos==0.2.6 msgpack==1.2.4
+RUN cd /opt/build && mkdir /opt/alternatives \
+    && for package in aiorocksdb msgpack raftos; do \
+        cp --archive --parents lib/python3.*/site-packages/"$package"* /opt/alternatives || exit 1; \
+    done
+
+# --- raftos-aiorocksdb: the default image, with both packages ---------------------------------------------------------
+FROM run AS raftos-aiorocksdb
+
+USER 0
+RUN apt-get update && apt-get install --yes --no-install-recommends '^librocksdb[0-9.]+$' && rm -r /var/lib/apt/lists/*
+COPY --from=build-alternatives /opt/alternatives /opt/kvorum
+USER 10001:10001
+RUN python -c 'import kvorum.consensus.driver.raftos_machine, kvorum.storage.aiorocksdb_engine'
+
+# --- the last stage is the default target -----------------------------------------------------------------------------
+FROM run

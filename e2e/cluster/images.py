@@ -23,10 +23,11 @@ def load_into_kind() -> str:
     return f"kind load docker-image --name {context.removeprefix('kind-')} {{image}}"
 
 
-def build(image: str, tree: Path) -> None:
-    """Build the Dockerfile of a source tree, and make the image known to the nodes."""
+def build(image: str, tree: Path, *options: str) -> None:
+    """Build the Dockerfile of a source tree with further options, and make the image known to the nodes."""
     load = os.environ.get("KVORUM_E2E_LOAD") or load_into_kind()
-    for pattern, seconds in ((os.environ.get("KVORUM_E2E_BUILD", BUILD), 1200), (load, 300)):
+    make = " ".join([os.environ.get("KVORUM_E2E_BUILD", BUILD), *options])
+    for pattern, seconds in ((make, 1200), (load, 300)):
         command = pattern.format(image=image)
         say(command)
         run(shlex.split(command), timeout_s=seconds, directory=tree)

@@ -1,16 +1,15 @@
 """The commands of docs/kubernetes.md print what the page shows, and the dashboard's queries see what they did."""
 
 import json
-import os
 import re
 import time
-from pathlib import Path
 
 import pytest
 import yaml
 
 from cluster import monitoring
 from cluster.commands import not_yet, run, say, wait_until
+from cluster.pages import kubeconfig_for
 from cluster.prometheus import legend, substituted, variables_of
 from cluster.release import CHART, ROOT
 from tests.support.markdown import code
@@ -45,13 +44,7 @@ def clone(release, tmp_path_factory, monkeypatch):
     for name in ("docs/tour/values.yaml", "docs/tour/writer.yaml"):
         text = (ROOT / name).read_text().replace(NAMESPACE, release.namespace)
         (folder / name).write_text(text.replace("kvorum:tour", release.image))
-    # kubectl takes a context from the first file that has it, so the user's file stays as it is.
-    config = json.loads(run(["kubectl", "config", "view", "--minify", "--output=json"]))
-    config["contexts"][0]["context"]["namespace"] = release.namespace
-    (folder / "context").write_text(json.dumps(config | {"clusters": [], "users": []}))
-    monkeypatch.setenv(
-        "KUBECONFIG", f"{folder / 'context'}:{os.environ.get('KUBECONFIG', Path.home() / '.kube/config')}"
-    )
+    monkeypatch.setenv("KUBECONFIG", kubeconfig_for(release.namespace, folder))
     return folder
 
 

@@ -1,0 +1,12 @@
+# Runs kvorum with raftos and aiorocksdb: docs/operations/raftos.md.
+# For evaluation only: raftos can lose acknowledged writes.
+
+image:
+  # docker build --target raftos-aiorocksdb --tag kvorum:raftos-aiorocksdb .
+  tag: raftos-aiorocksdb
+
+config:
+  consensus:
+    algorithm: raftos
+  database:
+    engine: aiorocksdb
