@@ -21,7 +21,7 @@ import structlog
 import kvorum
 from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
-from kvorum.app.encryption import Encryption
+from kvorum.app.encryption import Encryption, credentials_of
 from kvorum.app.hashing import StateHasher
 from kvorum.app.headroom import Headroom
 from kvorum.app.last_backup import BackupRecord, restored_from
@@ -42,8 +42,10 @@ from kvorum.app.rooms import connect_rooms
 from kvorum.app.volume import VolumeWatch
 from kvorum.cache.metrics import cache_metrics
 from kvorum.cluster.birth import Listed
+from kvorum.cluster.place import check_place
 from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
 from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
+from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.consensus.metrics import consensus_metrics
 from kvorum.core.algorithms import ALGORITHMS, AlgorithmSettings
@@ -59,6 +61,7 @@ from kvorum.kubernetes.scaler import Scaler
 from kvorum.observe.metrics import render
 from kvorum.observe.pauses import CollectorPauses
 from kvorum.peers.tcp import TcpPeerLinks
+from kvorum.restore._inspection import Contents, inspect_directory
 from kvorum.routing.manager import RoutingSettings
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import KEYS_FILE, ServiceAccounts
@@ -233,6 +236,9 @@ class Node:
             self.directory.clear()
         engine = settings.database.engine
         self.directory.use_engine(engine)
+        contents = inspect_directory(self.directory)
+        self._check_start(contents)
+        self.directory.tidy()
         tuning = replace(self._file_sizes.tuning, is_awaited=lambda: self.is_awaited)
         self.stores = StagedStores(self.directory, lambda path: open_engine(engine, path, tuning))
         undo.callback(self.stores.close)
@@ -248,6 +254,7 @@ class Node:
             system=self._log_calls,
             installed=self.directory.installed,
             expendable_index=self.executor.applied_index if self._headroom.on else 0,
+            recovery=contents.recovery,
         )
         undo.callback(self.log.close)
         self.directory.visit.hand_over()
@@ -257,6 +264,16 @@ class Node:
             # An earlier release was interrupted while it joined. Without a log it has promised nothing, and can start
             # over.
             self.directory.set_cluster_id(self.directory.cluster_id if self.log.recovered.configurations else None)
+
+    def _check_start(self, contents: Contents) -> None:
+        """Raise StartupError before a file changes, if a later step would refuse the directory or a certificate."""
+        settings, directory = self.settings, self.directory
+        credentials_of(settings)
+        own = first_configuration(settings).member(settings.node_id)
+        for _, members in contents.log.configurations:
+            check_place(members, directory.incarnation, settings.node_id, own, listed=settings.multi_node)
+        has_cluster = directory.cluster_id is not None and not directory.joining
+        check_log_fits(contents.log, contents.applied_index, has_cluster=has_cluster)
 
     @property
     def engine(self) -> StorageEngine:

@@ -20,6 +20,7 @@ from kvorum.core.cluster import Configuration
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind
 from kvorum.core.errors import OutOfSpaceError, StartupError
 from kvorum.core.snapshot import Base
+from kvorum.restore._inspection import inspect_log
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
 
     from kvorum.config.settings import Settings
     from kvorum.core.cluster import Member
+    from kvorum.core.ports import RecoveredLog
 
 BATCH_BYTES: Final = 1024 * 1024
 
@@ -59,6 +61,15 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
     """
     with ExitStack() as stack:
         directory = stack.enter_context(closing(DataDirectory.open(settings.data_directory)))
+        found, _ = inspect_log(directory)
+        members = _members(directory, found, settings)
+        assert directory.cluster_id is not None
+        moving = [
+            old for old, new in zip(members.members, _moved(members, settings).members, strict=True) if old != new
+        ]
+        if not moving:
+            return Relocated(directory.cluster_id, changed=False)
+        check(moving)
         log = SegmentedLog.open(
             directory.log_path,
             run_on_loop=lambda _: None,
@@ -68,14 +79,6 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
             installed=directory.installed,
         )
         stack.callback(log.close)
-        members = _members(directory, log, settings)
-        assert directory.cluster_id is not None
-        moving = [
-            old for old, new in zip(members.members, _moved(members, settings).members, strict=True) if old != new
-        ]
-        if not moving:
-            return Relocated(directory.cluster_id, changed=False)
-        check(moving)
         # The first half says where the log begins. Leaving out the second one makes a repetition yield the same id.
         kept = directory.cluster_id[:8]
         listed = first_configuration(settings).birth_id() if settings.pod is None else settings.pod.birth_id
@@ -84,14 +87,14 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         return Relocated(cluster_id, changed=True)
 
 
-def _members(directory: DataDirectory, log: SegmentedLog, settings: Settings) -> Configuration:
+def _members(directory: DataDirectory, log: RecoveredLog, settings: Settings) -> Configuration:
     """The newest configuration of a directory, if the settings fit it."""
     if directory.removed:
         raise removed(directory.path)
-    if directory.cluster_id is None or not log.recovered.configurations:
+    if directory.cluster_id is None or not log.configurations:
         msg = f"{directory.path} holds no data of a cluster: start its node as it is"
         raise StartupError(msg)
-    _, members = log.recovered.configurations[-1]
+    _, members = log.configurations[-1]
     for member in members.members:
         if member.incarnation == directory.incarnation and member.node_id != settings.node_id:
             msg = f"{directory.path} belongs to node {member.node_id}, not {settings.node_id}: nodes keep their ids"

@@ -6,11 +6,11 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.core.errors import StartupError
+from kvorum.restore._inspection import inspect_directory
 from kvorum.restore.directory_snapshot import manifest_of
-from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.data_directory import DataDirectory
-from kvorum.storage.engines import open_engine
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -29,7 +29,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
         What was cut; nothing if the log was not damaged.
 
     Raises:
-        StartupError: This is no data directory, or a process uses it.
+        StartupError: This is no data directory, a process uses it, or it lacks more than the end of its log.
         StorageFailedError: More than the last group is damaged, or the disk fails.
     """
     if not DataDirectory.is_at(path):
@@ -52,11 +52,11 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
             stack.callback(log.close)
             return log
 
-        # Safety: open RocksDB first. Its lock proves that no node runs here, and opening the log may write to it.
-        engine = open_engine(directory.engine, directory.store_route())
-        stack.callback(engine.close)
+        applied, found, _ = inspect_directory(directory, drop_last_group=True)
+        if directory.cluster_id is not None and not directory.joining:
+            # A store that is ahead of the log is mended below. One that is behind its beginning cannot be.
+            check_log_fits(found, min(applied, found.last_index), has_cluster=True)
         log = opened(directory.installed)
-        applied = KvStoreExecutor(engine).applied_index
         if applied > log.recovered.last_index and directory.cluster_id and log.recovered.configurations:
             # The store has applied what was cut, so the log continues after the store's last entry.
             term = log.recovered.hard_state.term

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.streams import as_pieces
-from kvorum.storage.data_directory import sync_directory
+from kvorum.storage.ownership import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator

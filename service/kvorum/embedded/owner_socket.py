@@ -19,7 +19,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import StartupError
-from kvorum.storage.data_directory import sync_directory
 from kvorum.storage.kernel_lock import kernel_lock
 from kvorum.storage.ownership import hand_over, make_directories, owner_of
 from kvorum_idl._clock import sleep
@@ -114,9 +113,7 @@ class Claim(Held):
             ClaimedError: Another process has the claim.
         """
         try:
-            if not path.exists():
-                make_directories(path)
-                sync_directory(path.parent)
+            make_directories(path)
             with no_fork:
                 claim = cls(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
         except OSError:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import StartupError, StorageFailedError, WriteStalledError
 from kvorum.core.snapshot import Manifest
+from kvorum.restore._inspection import Contents, inspect_directory
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.upkeep.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
@@ -54,7 +55,10 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
     with ExitStack() as stack:
         directory = DataDirectory.open(path)
         stack.callback(directory.close)
-        # Safety: open RocksDB first. Its lock proves that no node runs here, and opening the log may write to it.
+        contents = inspect_directory(directory)
+        last_index = contents.log.last_index if up_to is None else up_to
+        _check(directory, contents, last_index)
+        directory.tidy()
         present = stack.enter_context(closing(open_engine(directory.engine, directory.store_route())))
         log = SegmentedLog.open(
             directory.log_path,
@@ -63,42 +67,47 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
             segment_bytes=COMMAND_SEGMENT_BYTES,
             system=pinned(directory.pin),
             installed=directory.installed,
+            recovery=contents.recovery,
         )
         stack.callback(log.close)
-        if directory.cluster_id is None:
-            msg = f"{path} holds no data: its node never was a member of a cluster"
-            raise StartupError(msg)
-        if not log.recovered.configurations:
-            msg = f"{path} belongs to a cluster, but its log is empty; copy the whole data directory again"
-            raise StartupError(msg)
+        assert directory.cluster_id is not None
         copy = directory.new_store_path()
         stack.callback(directory.remove_other_stores)
         present.copy_to(directory.pin.route(copy))
         engine = open_engine(directory.engine, directory.store_route(copy))
         stack.callback(engine.close)
         executor = KvStoreExecutor(engine)
-        last_index = log.recovered.last_index if up_to is None else up_to
         _apply(log, executor, engine, last_index)
         for chunk in Export(executor.view(), manifest_of(directory.cluster_id, log, last_index)).chunks():
             if chunk is not None:
                 yield chunk
 
 
-def _apply(log: SegmentedLog, executor: KvStoreExecutor, engine: StorageEngine, last_index: Index) -> None:
-    """Apply the log to a store, up to one entry."""
-    recovered = log.recovered
-    if not recovered.base_index <= executor.applied_index <= recovered.last_index:
+def _check(directory: DataDirectory, contents: Contents, last_index: Index) -> None:
+    """Refuse a directory that cannot show the state at an entry."""
+    applied, log, _ = contents
+    if directory.cluster_id is None:
+        msg = f"{directory.path} holds no data: its node never was a member of a cluster"
+        raise StartupError(msg)
+    if not log.configurations:
+        msg = f"{directory.path} belongs to a cluster, but its log is empty; copy the whole data directory again"
+        raise StartupError(msg)
+    if not log.base_index <= applied <= log.last_index:
         msg = (
-            f"the store ends at index {executor.applied_index} and the log holds entries {recovered.base_index + 1} to "
-            f"{recovered.last_index}: they do not belong together; copy the whole data directory again"
+            f"the store ends at index {applied} and the log holds entries {log.base_index + 1} to "
+            f"{log.last_index}: they do not belong together; copy the whole data directory again"
         )
         raise StorageFailedError(msg)
-    if not executor.applied_index <= last_index <= recovered.last_index:
+    if not applied <= last_index <= log.last_index:
         msg = (
-            f"the state at entry {last_index} cannot be made: the store holds all up to {executor.applied_index} "
-            f"already, and the log ends at {recovered.last_index}"
+            f"the state at entry {last_index} cannot be made: the store holds all up to {applied} "
+            f"already, and the log ends at {log.last_index}"
         )
         raise StartupError(msg)
+
+
+def _apply(log: SegmentedLog, executor: KvStoreExecutor, engine: StorageEngine, last_index: Index) -> None:
+    """Apply the log to a store, up to one entry."""
     while executor.applied_index < last_index:
         entries = log.read(executor.applied_index + 1, last_index, GROUP_BYTES)
         try:

@@ -40,9 +40,9 @@ from kvorum.statemachine.rows.layout import (
     unpack_state,
 )
 from kvorum.statemachine.upkeep.transfer import Import
-from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
+from kvorum.storage.data_directory import RESTORING, DataDirectory
 from kvorum.storage.engines import open_engine
-from kvorum.storage.ownership import make_directories
+from kvorum.storage.ownership import make_directories, sync_directory
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -124,9 +124,7 @@ def restore(
 
 
 def _must_be_empty(path: Path) -> None:
-    if not path.exists():
-        make_directories(path)
-        sync_directory(path.parent)
+    make_directories(path)
     found = sorted({entry.name for entry in path.iterdir()} - _OWN) if path.is_dir() else [path.name]
     if found:
         msg = (

@@ -536,6 +536,15 @@ def _nobody() -> None:
     """Nobody wants to know."""
 
 
+def applied_index_in(engine: StorageEngine) -> Index:
+    """The last entry that a store has applied. Writes nothing, and refuses the stores that an executor refuses."""
+    if engine.get(FORMAT_KEY) is None and next(iter(engine.iterate(*EVERYTHING)), None) is None:
+        return 0
+    state = _open(engine)
+    _cluster_version(engine)
+    return state.applied_index
+
+
 def _open(engine: StorageEngine) -> StateRow:
     """Check the format of a store and read where it stands; an empty engine becomes a store."""
     row = engine.get(FORMAT_KEY)

@@ -40,6 +40,7 @@ from kvorum.storage.rocksdb import (
     opened,
     row_bytes,
     statistics,
+    table_sizes,
 )
 from kvorum.storage.rocksdb_compactor import Compactor
 
@@ -57,7 +58,7 @@ _COPIED_ROWS: Final = 1000
 def _options(tuning: EngineTuning) -> Options:
     """The same as those of rocksdict, where the reasons are, by RocksDB's own names."""
     wanted = {
-        "create_if_missing": "true",
+        "create_if_missing": "false" if tuning.read_only else "true",
         "stats_dump_period_sec": 0,
         "stats_persist_period_sec": 0,
         "keep_log_file_num": INFO_LOG_FILES_MAX,
@@ -100,10 +101,13 @@ def _check(status: Status) -> None:
 class _Database:
     """An open database. It closes when neither the engine nor an iterator uses it any more."""
 
-    def __init__(self, path: Path, options: Options) -> None:
-        self.native = RDb(str(path), options)
+    def __init__(self, path: Path, tuning: EngineTuning) -> None:
+        self.native = RDb(str(path), _options(tuning))
         self.family = RColumnFamily("default")
-        _check(self.native.open_db([self.family]))
+        if tuning.read_only:
+            _check(self.native.open_db_for_readonly([self.family], False))
+        else:
+            _check(self.native.open_db([self.family]))
 
     def __del__(self) -> None:
         if self.family.is_loaded():
@@ -194,7 +198,7 @@ class AiorocksdbEngine:
             StorageFailedError: It cannot be created, is damaged, or another process has it open.
         """
         tuning = tuning or EngineTuning()
-        return cls(opened(path, lambda: _Database(path, _options(tuning))), path, tuning)
+        return cls(opened(path, lambda: _Database(path, tuning)), path, tuning)
 
     @property
     def _database(self) -> _Database:
@@ -271,6 +275,16 @@ class AiorocksdbEngine:
         """Bytes of all rows before compression."""
         return row_bytes(self._database.native.property, self._tables.text)
 
+    @property
+    def path(self) -> Path:
+        """The directory, as it was given to `open`."""
+        return self._path
+
+    def table_sizes(self) -> dict[int, int]:
+        """The size of each table in use, by the table's number; from any thread."""
+        database = self._database  # Safety: keeps RocksDB open while another thread closes the engine
+        return table_sizes(_Tables(database.native).text)
+
     def copy_to(self, path: Path) -> None:
         """
         Copy all rows to a new engine directory.
@@ -314,7 +328,8 @@ class AiorocksdbEngine:
             return
         self._compactor.close()
         try:
-            self.flush()
+            if not self._tuning.read_only:
+                self.flush()
         finally:
             # Safety: the package would read freed memory.
             self._get = self._refuse

@@ -31,7 +31,7 @@ from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
 from kvorum.storage.kernel_lock import kernel_lock
-from kvorum.storage.ownership import LOCK, Visit, denied, hand_over, make_directories, owner_of
+from kvorum.storage.ownership import LOCK, Visit, denied, hand_over, make_directories, owner_of, sync_directory
 from kvorum.storage.pin import Pin, explained
 
 if TYPE_CHECKING:
@@ -72,15 +72,6 @@ class DirectoryInUseError(StartupError):
 def is_data_directory(path: Path) -> bool:
     """Whether a node keeps its data there; changes nothing."""
     return os.path.isfile(path / _IDENTITY)  # noqa: PTH113 - False also where it may not look
-
-
-def sync_directory(path: Path) -> None:
-    """Make created, renamed and deleted names in a directory durable."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 class Identity(NamedTuple):
@@ -129,6 +120,8 @@ class DataDirectory:
         """
         Lock a data directory, creating it first if it is missing or empty.
 
+        If the directory belongs to a cluster, nothing in it is deleted before `tidy`.
+
         Raises:
             OutOfSpaceError: The disk is full; try again when there is space.
             StartupError: It is in use, damaged, of another format or not kvorum's, or the disk fails; the text says
@@ -145,9 +138,7 @@ class DataDirectory:
 
     @classmethod
     def _open(cls, path: Path) -> DataDirectory:
-        if not path.exists():
-            make_directories(path)
-            sync_directory(path.parent)
+        make_directories(path)
         if not path.is_dir():
             msg = f"data directory {path} is not a directory; set [database] base_path to one"
             raise StartupError(msg)
@@ -180,15 +171,57 @@ class DataDirectory:
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(pin, lock, *_read_identity(path))
             undo.callback(directory.visit.end)
-            _settle_log(path)
-            pin.add(directory.log_path)
-            pin.add(directory.state_path)
-            # Delete the incomplete store of an interrupted install, or the old one of a finished install.
-            directory.remove_other_stores()
+            _put_log_back(path)
+            for part in (directory.log_path, directory.state_path):
+                if pin.route(part).exists():
+                    pin.add(part)
+            if directory.cluster_id is None:
+                directory.tidy()
             sync_directory(path)
             directory.visit.hand_over()
             undo.pop_all()
         return directory
+
+    def tidy(self) -> None:
+        """
+        Delete what interrupted work has left, and create missing subdirectories.
+
+        First check that the store and the log fit each other. If they don't, another store may be the only whole one.
+
+        Raises:
+            OutOfSpaceError: The disk is full.
+            StartupError: The disk refuses.
+        """
+        try:
+            _settle_log(self._here)
+            for part in (self.log_path, self.state_path):
+                if not self.pin.route(part).exists():
+                    self.pin.add(part)
+                    sync_directory(self._here)
+            # Delete the incomplete store of an interrupted install, or the old one of a finished install.
+            self.remove_other_stores()
+        except OSError as error:
+            kind = OutOfSpaceError if _is_full(error) else StartupError
+            raise kind(_explain(self.path, error)) from error
+
+    def missing_store_file(self) -> Path:
+        """Which file to ask for if `state_path` holds no store."""
+        if not (self._here / _STORE).exists() and any(self._here.glob(f"{_STATE}.*")):
+            return self.path / _STORE
+        return self.state_path / "CURRENT" if self.pin.route(self.state_path).exists() else self.state_path
+
+    def check_own_files(self) -> None:
+        """
+        Read kvorum.json and store.json again, as the next start will; from any thread.
+
+        Raises:
+            OSError: A file is missing or cannot be read.
+            StartupError: A file is damaged.
+        """
+        _read_identity(self._here)
+        if (self._store, self.engine) != (_STATE, DEFAULT_ENGINE):
+            (self._here / _STORE).stat()
+        _read_store(self._here)
 
     @staticmethod
     def look(path: Path) -> Identity | None:
@@ -325,6 +358,7 @@ class DataDirectory:
         draft = here / _LOG_DRAFT
         try:
             try:
+                _settle_log(here)
                 draft.mkdir()
                 write(draft)
                 self._keep(cluster_id, self._marks)
@@ -487,14 +521,21 @@ def check_engine(path: Path, wanted: str) -> None:
         f"the store in data directory {path} was written by {engine}, and [database] engine is {wanted}, which cannot "
         f"read it: set it to {engine}. To change the engine of this node, {REBUILD}"
     )
+    if not (path / _STORE).exists():
+        msg += f". If {wanted} did write the store, {_STORE} is missing: give the node that file back"
     raise StartupError(explained(msg))
 
 
-def _settle_log(path: Path) -> None:
-    """Delete what `DataDirectory.replace_log` has left; if it ended between its renames, the old log counts."""
+def _put_log_back(path: Path) -> None:
+    """If `DataDirectory.replace_log` ended between its renames, the old log counts."""
     if (path / _LOG_BEFORE).exists() and not (path / _LOG).exists():
         (path / _LOG_BEFORE).rename(path / _LOG)
         sync_directory(path)
+
+
+def _settle_log(path: Path) -> None:
+    """Delete what `DataDirectory.replace_log` has left."""
+    _put_log_back(path)
     for name in (_LOG_BEFORE, _LOG_DRAFT):
         if (path / name).exists():
             shutil.rmtree(path / name)

@@ -30,6 +30,15 @@ class Engine(StorageEngine, Protocol):
         """
         ...
 
+    @property
+    def path(self) -> Path:
+        """The directory, as it was given to `open`."""
+        ...
+
+    def table_sizes(self) -> dict[int, int]:
+        """The size of each table in use, by the table's number; from any thread."""
+        ...
+
     def copy_to(self, path: Path) -> None:
         """Copy all data to a new directory; raises like `open`."""
         ...

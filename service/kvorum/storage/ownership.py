@@ -29,12 +29,22 @@ def owner_of(path: Path) -> os.stat_result:
         return path.stat()
 
 
+def sync_directory(path: Path) -> None:
+    """Make created, renamed and deleted names in a directory durable."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
 def make_directories(path: Path) -> None:
-    """Create a directory and its missing parents. Root gives them to the owner of the directory that it has found."""
+    """Create a directory and its missing parents, durably. Root gives them to the owner of the directory above."""
     missing = [each for each in (path, *path.parents) if not each.exists()]
     for each in reversed(missing):
         each.mkdir(exist_ok=True)
         hand_over_to_parent(each)
+        sync_directory(each.parent)
 
 
 def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = None) -> None:

@@ -91,6 +91,7 @@ LIVE_BYTES: Final = "rocksdb.live-sst-files-size"
 """Without the files that a compaction has just replaced: the quota must not count their rows twice."""
 _RAW_SIZES: Final = re.compile(r"raw (?:key|value) size=(\d+)")
 _LEVEL_SIZES: Final = re.compile(r"^ *\d+ +\d+ +(\d+)$", re.MULTILINE)
+_TABLE_SIZES: Final = re.compile(r"^ (\d+):(\d+)\[", re.MULTILINE)
 _COUNTED: Final = ("block.cache.hit", "block.cache.miss", "flush.write.bytes", "compact.write.bytes")
 _COUNTERS: Final = re.compile(rf"rocksdb\.({'|'.join(_COUNTED)}) COUNT : (\d+)")
 
@@ -125,6 +126,8 @@ class EngineTuning:
     """Free space that the replay of the log may still take. A compaction must not count on it."""
     scale: float = 1.0
     """Below 1 on a small volume: files, levels and the steps of compactions shrink by this factor."""
+    read_only: bool = False
+    """Open an existing store only to read it. RocksDB then takes no lock, and writes and deletes no file."""
 
     def scaled(self, size: int) -> int:
         """A size in bytes for this volume."""
@@ -195,6 +198,27 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
         raise StorageFailedError(explained(msg)) from error
 
 
+def must_be_unused(path: Path) -> None:
+    """
+    Raise StorageFailedError if another process holds RocksDB's lock on a store, or if this user may not take it.
+
+    This process must not have the store open: closing any descriptor of the file would release its lock.
+    """
+    try:
+        with (path / "LOCK").open("r+b") as lock:
+            try:
+                os.lockf(lock.fileno(), os.F_TEST, 0)
+            except (BlockingIOError, PermissionError) as error:
+                msg = f"cannot open the RocksDB directory {path}: another process uses it; stop that one"
+                raise StorageFailedError(explained(msg)) from error
+    except FileNotFoundError:
+        return
+    except PermissionError as error:
+        raise StorageFailedError(explained(denied(path, error))) from error
+    except OSError as error:
+        raise StorageFailedError(explained(f"cannot open the RocksDB directory {path}: {error}")) from error
+
+
 def meaning(text: str, path: Path) -> KvorumError:
     """What an error of an open RocksDB means to those who use the store."""
     if text.startswith("Result incomplete"):
@@ -245,6 +269,11 @@ def unmerged_bytes(text: Callable[[str], str | None]) -> int:
     sizes = [int(size) * MEBIBYTE for size in _LEVEL_SIZES.findall(text("rocksdb.levelstats") or "")]
     upper = [size for size in sizes[1:] if size][:-1]
     return sum(sizes[:1] + upper[:1])
+
+
+def table_sizes(text: Callable[[str], str | None]) -> dict[int, int]:
+    """The size of each table in use, by the table's number."""
+    return {int(number): int(size) for number, size in _TABLE_SIZES.findall(text("rocksdb.sstables") or "")}
 
 
 def be_nice() -> None:

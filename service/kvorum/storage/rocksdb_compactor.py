@@ -119,6 +119,9 @@ class Compactor:
         self._closing = self._lacks_space = False
         self.cancelled = False
         """Whether closing had to cancel a compaction."""
+        if tuning.read_only:
+            self._closing = True  # nothing to go on with, and nothing to finish
+            return
         self.pause_if_cramped()
         try:
             self._done_at = self._done_file.stat().st_mtime

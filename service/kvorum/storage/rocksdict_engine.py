@@ -8,9 +8,11 @@ rocksdict raises bare ``Exception`` for every error; this module turns their tex
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import TYPE_CHECKING
 
 from rocksdict import (
+    AccessType,
     BlockBasedOptions,
     BottommostLevelCompaction,
     Cache,
@@ -51,6 +53,7 @@ from kvorum.storage.rocksdb import (
     opened,
     row_bytes,
     statistics,
+    table_sizes,
 )
 from kvorum.storage.rocksdb_compactor import AMPLE_BYTES, Compactor, free_bytes
 
@@ -65,7 +68,7 @@ if TYPE_CHECKING:
 
 def _options(tuning: EngineTuning) -> Options:
     options = Options(raw_mode=True)
-    options.create_if_missing(True)
+    options.create_if_missing(not tuning.read_only)
     # The cache hit rate for the status costs about 0.1 us per get. RocksDB's periodic dumps of it are switched off.
     options.enable_statistics()
     options.set_stats_dump_period_sec(0)
@@ -100,6 +103,33 @@ def _options(tuning: EngineTuning) -> Options:
     table.set_block_cache(Cache(tuning.block_cache_size_mb * MEBIBYTE))
     options.set_block_based_table_factory(table)
     return options
+
+
+def _open(path: Path, options: Options, *, read_only: bool) -> Rdict:
+    # Unless the column family is named, rocksdict opens it with what it can load from the directory: the sizes of the
+    # last run, a cache of 8 MiB, and no filters.
+    families = {"default": options}
+    if not read_only:
+        return Rdict(str(path), options, families)
+    with _restored(path / "rocksdict-config.json"):  # rocksdict writes this file even for a reader
+        return Rdict(str(path), options, families, AccessType.read_only())
+
+
+@contextlib.contextmanager
+def _restored(file: Path) -> Iterator[None]:
+    """Afterwards, try to make a file what it was. The file must be one that nothing depends on."""
+    found = file.stat() if file.exists() else None
+    content = file.read_bytes() if found else b""
+    try:
+        yield
+    finally:
+        with contextlib.suppress(OSError):
+            if found is None:
+                file.unlink()
+            else:
+                if file.read_bytes() != content:
+                    file.write_bytes(content)
+                os.utime(file, ns=(found.st_atime_ns, found.st_mtime_ns))
 
 
 class _Tables:
@@ -165,9 +195,7 @@ class RocksdictEngine:
         options = _options(tuning)
         paused = free_bytes(path) < AMPLE_BYTES
         options.set_disable_auto_compactions(paused)
-        # Unless the column family is named, rocksdict opens it with what it can load from the directory: the sizes of
-        # the last run, a cache of 8 MiB, and no filters.
-        database = opened(path, lambda: Rdict(str(path), options, {"default": options}))
+        database = opened(path, lambda: _open(path, options, read_only=tuning.read_only))
         write_options = WriteOptions()
         write_options.disable_wal = True  # type: ignore[method-assign, assignment]  # an attribute; the type stub is
         # wrong
@@ -286,6 +314,15 @@ class RocksdictEngine:
     def row_bytes(self) -> int:
         """Bytes of all rows before compression."""
         return row_bytes(self._database.property_int_value, self._database.property_value)
+
+    @property
+    def path(self) -> Path:
+        """The directory, as it was given to `open`."""
+        return self._path
+
+    def table_sizes(self) -> dict[int, int]:
+        """The size of each table in use, by the table's number; from any thread."""
+        return table_sizes(self._database.property_value)
 
     def copy_to(self, path: Path) -> None:
         """

@@ -38,7 +38,6 @@ async def test_node_stops_without_its_log_and_does_not_start_without_its_store(
     node.start()
     assert node.wait() != 0
     assert "files of the data directory were deleted or replaced" in node.last_words
-    shutil.rmtree(directory / "state")
     (tmp_path / "state").rename(directory / "state")
 
     node.start()

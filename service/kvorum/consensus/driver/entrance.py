@@ -29,6 +29,22 @@ if TYPE_CHECKING:
     from kvorum.statemachine.executor import KvStoreExecutor
 
 
+def check_log_fits(log: RecoveredLog, applied: Index, *, has_cluster: bool) -> None:
+    """Raise StartupError if a log does not continue a store that ends at ``applied``, or if a member's log is empty."""
+    if log.configurations and not log.base_index <= applied <= log.last_index:
+        msg = (
+            f"the store ends at index {applied} and the log holds entries {log.base_index + 1} to {log.last_index}: "
+            f"files of the data directory were deleted or replaced; give the node its files back, or {REBUILD}"
+        )
+        raise StartupError(msg)
+    if has_cluster and not log.configurations:
+        msg = (
+            "the data directory belongs to a cluster but its log is empty: it was damaged or cleared by hand; "
+            f"give the node its files back, or {REBUILD}"
+        )
+        raise StartupError(msg)
+
+
 class Entrance:
     """Gives the manager a log to keep: the one in the data directory, or the beginning of one."""
 
@@ -58,22 +74,11 @@ class Entrance:
         Raises:
             StartupError: It does, and its log is empty or does not fit its store.
         """
+        applied = self._state.applied_index
+        check_log_fits(self._recovered, applied, has_cluster=self._standing.cluster_id is not None)
         if self._recovered.configurations:
-            base, applied, last = self._recovered.base_index, self._state.applied_index, self._recovered.last_index
-            if not base <= applied <= last:
-                msg = (
-                    f"the store ends at index {applied} and the log holds entries {base + 1} to {last}: files of the "
-                    f"data directory were deleted or replaced; give the node its files back, or {REBUILD}"
-                )
-                raise StartupError(msg)
             self._state.recall_terms(self._recovered.term_at(applied))
             self._manager.start_machine(self._recovered)
-        elif self._standing.cluster_id is not None:
-            msg = (
-                "the data directory belongs to a cluster but its log is empty: it was damaged or cleared by hand; "
-                f"give the node its files back, or {REBUILD}"
-            )
-            raise StartupError(msg)
 
     @property
     def entering(self) -> bool:

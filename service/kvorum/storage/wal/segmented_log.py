@@ -141,6 +141,7 @@ class SegmentedLog:
         installed: Manifest | None = None,
         drop_last_group: bool = False,
         expendable_index: Index = 0,
+        recovery: Recovery | None = None,
     ) -> SegmentedLog:
         """
         Recover a log directory, or begin a log in an empty one.
@@ -155,6 +156,7 @@ class SegmentedLog:
                 the two: a log that does not reach its base yet is reset to it.
             drop_last_group: As in `recovery.recover`.
             expendable_index: The store holds the entries up to here durably. They are dropped if the disk is full.
+            recovery: What `recovery.recover` has found, if the caller has read the directory already.
 
         Raises:
             OutOfSpaceError: The disk is full; what was there is there, try again when there is space.
@@ -163,7 +165,7 @@ class SegmentedLog:
         Durable:
             Everything `recovered` says: the last good group was written again and synced.
         """
-        recovery = recover(directory, system, drop_last_group=drop_last_group)
+        recovery = recovery or recover(directory, system, drop_last_group=drop_last_group)
         writer = SegmentWriter(directory, segment_bytes, max(recovery.last_sequence, 1), system)
         try:
             _take_over(directory, recovery, writer, system)
@@ -232,6 +234,14 @@ class SegmentedLog:
     def first_index(self) -> Index:
         """Lowest index that `read` can return."""
         return self._index.first_index
+
+    def segments(self) -> list[Segment]:
+        """The segments that the log keeps now, oldest first; from any thread."""
+        return self._index.segments.copy()
+
+    def keeps(self, segment: Segment) -> bool:
+        """Whether a segment has not been dropped; from any thread."""
+        return segment.number >= self._index.segments[0].number
 
     def drop_before(self, index: Index) -> None:
         """Forget segments that hold only entries below ``index``; the thread deletes the files."""

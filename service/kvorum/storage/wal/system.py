@@ -14,7 +14,7 @@ import secrets
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from kvorum.storage.data_directory import sync_directory
+from kvorum.storage.ownership import sync_directory
 from kvorum.storage.pin import DirectoryLostError, leads_to
 
 if TYPE_CHECKING:

@@ -43,6 +43,7 @@ def move(path, hosts="xy", node_id=1, **environment):
 def state(path):
     """Cluster id, peer endpoints, and what must not change."""
     with closing(DataDirectory.open(path)) as directory:
+        directory.tidy()
         log = SegmentedLog.open(directory.log_path, run_on_loop=print, fail=print, segment_bytes=1 << 20)
         with closing(log):
             ((_, members),) = log.recovered.configurations
