@@ -7,10 +7,12 @@ Only one fault that costs a vote happens at a time: a second one could cost the 
 from __future__ import annotations
 
 import asyncio
-from itertools import permutations
+from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cluster.changes import Action, Change
+from kvorum.consensus.base.frames import Position, decode_position
+from kvorum.consensus.promises import NOTE_S
 from kvorum.core.errors import StartupError
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum.core.ids import NodeId
+    from kvorum_sim.process import Copy
     from kvorum_sim.world import World
 
 CHANGE_S: Final = 25.0
@@ -27,6 +30,12 @@ CHANGE_S: Final = 25.0
 
 REPORTED_S: Final = 1.1
 """After this time every node has told the others how far it has applied the log."""
+
+NOTED_S: Final = NOTE_S + 0.3
+"""After this time every node has noted on its disk what the others have told it."""
+
+COLD_SHARE: Final = 0.3
+"""Share of the restored disks for which all nodes stop."""
 
 
 async def _moved_directory(world: World) -> bool:
@@ -104,8 +113,8 @@ async def _restored_disk(world: World) -> bool:
     """
     Restart one node on an older copy of its disk, and wait until it votes again.
 
-    Its peers remember how much it had acknowledged, but only in memory, and most of them only up to its last report. So
-    the copy is older than that report, and there is no other fault until the node has caught up (docs/design.md).
+    The copy is older than what each peer knows of the node, and there is no other fault until the node has caught up
+    (docs/design.md#copied-volumes).
     """
     process = victim(world)
     if (
@@ -126,18 +135,60 @@ async def _restored_disk(world: World) -> bool:
         if not await _until(world, lambda: _unharmed(world) and level()):
             return False
         world.sparing = True
-        gone_on = world.inspector.committed.last > copy.shadow.last_index
         await asyncio.sleep(REPORTED_S)
-        if not gone_on or not _unharmed(world):
+        if not await _revert(world, node_id, copy):
             return False
-        world.crash(node_id)
         level = _all_hold(world)
-        world.restore(node_id, copy)
-        await asyncio.sleep(world.chance.uniform(0, 1.0))
-        restart(world, node_id)
         return await _until(world, lambda: level() and _trusted(world, node_id))
     finally:
         world.changing = world.sparing = False
+
+
+async def _revert(world: World, node_id: NodeId, copy: Copy) -> bool:
+    if not _unharmed(world) or not _peers_know_more(world, node_id, copy):
+        return False
+    if world.chance.random() < COLD_SHARE:
+        return await _revert_while_all_are_down(world, node_id, copy)
+    world.crash(node_id)
+    world.restore(node_id, copy)
+    await asyncio.sleep(world.chance.uniform(0, 1.0))
+    restart(world, node_id)
+    return True
+
+
+async def _revert_while_all_are_down(world: World, node_id: NodeId, copy: Copy) -> bool:
+    """A minority stops first, and misses writes. That minority and the copy start before the nodes that have all."""
+    chance, processes = world.chance, world.alive
+    await asyncio.sleep(NOTED_S)
+    if world.alive != processes or not _unharmed(world):
+        return False
+    others = [other for other in world.node_ids if other != node_id]
+    minority = chance.sample(others, len(others) // 2)
+    for other in minority:
+        world.crash(other, power=chance.random() < 0.5)
+    await asyncio.sleep(chance.uniform(0.2, 1.5))
+    for process in world.alive:
+        world.crash(process.node_id, power=chance.random() < 0.5)
+    world.restore(node_id, copy)
+    for early in (*minority, node_id):
+        restart(world, early)
+    await asyncio.sleep(chance.uniform(0, 2.0))
+    for other in others:
+        restart(world, other)
+    return True
+
+
+def _peers_know_more(world: World, node_id: NodeId, copy: Copy) -> bool:
+    """Whether every peer has heard or noted that the node held an entry which the copy lacks."""
+    incarnation = world.disk(node_id).incarnation
+    last = copy.shadow.last_index
+    end_of_copy = Position(copy.shadow.term_at(last), last)
+    for peer in world.alive:
+        _, heard = decode_position(b"".join(peer.cluster.peers.promises.told(node_id, incarnation)))
+        noted = [Position(note.term, note.last) for note in peer.disk.peer_notes if note.incarnation == incarnation]
+        if peer.node_id != node_id and not any(map(end_of_copy.lacks, (heard, *noted))):
+            return False
+    return True
 
 
 def _unharmed(world: World) -> bool:
@@ -145,18 +196,12 @@ def _unharmed(world: World) -> bool:
     return (
         len(world.alive) == len(world.node_ids)
         and not (world.loss or world.lateness or world.duplication or world.expected_failures)
-        and _all_linked(world)
+        and all(world.network.passes(one, other) for one, other in combinations(world.node_ids, 2))
         and all(
             process.consensus.standing.is_participating and not process.consensus.standing.stopping
             for process in world.alive
         )
     )
-
-
-def _all_linked(world: World) -> bool:
-    """Whether each node's reports reach every peer. A link can stay down for a while after its fault has ended."""
-    network = world.network
-    return all(network.passes(*pair) and network.is_linked(*pair) for pair in permutations(world.node_ids, 2))
 
 
 def _trusted(world: World, node_id: NodeId) -> bool:
@@ -167,6 +212,7 @@ def _trusted(world: World, node_id: NodeId) -> bool:
         and _votes(world, node_id, process.disk.incarnation)
         and not process.consensus.standing.doubted
         and not any(node_id in other.cluster.peers.promises.doubted for other in world.alive)
+        and not any(node_id in other.cluster.peers.promises.suspects.on_older_copies for other in world.alive)
     )
 
 

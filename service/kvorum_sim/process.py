@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 
     from kvorum.cluster.birth import Listed
     from kvorum.cluster.changes import Change, Outcome
+    from kvorum.core._peer_note import PeerNote
     from kvorum.core.entries import Entry
     from kvorum.core.errors import Refusal, StorageFailedError
     from kvorum.core.ids import Incarnation, Index, NodeId
@@ -224,6 +225,7 @@ class Copy(NamedTuple):
     shadow: Shadow
     engine: MemoryEngine
     installed: Manifest | None
+    peer_notes: tuple[PeerNote, ...]
 
 
 @dataclass(slots=True)
@@ -237,6 +239,7 @@ class Disk:
     boots: int = 0
     removed: bool = False
     doubted: bool = False
+    peer_notes: tuple[PeerNote, ...] = ()
     installed: Manifest | None = None
     """The snapshot that its store was installed from, as long as the log may not have been reset to it."""
     wall_jump_ms: int = 0
@@ -248,18 +251,21 @@ class Disk:
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
-        return Copy(self.log.files.contents(), deepcopy(self.log.shadow), self.engine.crashed(), self.installed)
+        files, shadow = self.log.files.contents(), deepcopy(self.log.shadow)
+        return Copy(files, shadow, self.engine.crashed(), self.installed, self.peer_notes)
 
     def restore(self, copy: Copy) -> None:
         """Replace the directory by an older copy, which can't be used again."""
         self.log.files.replace(copy.files)
         self.log.shadow, self.engine, self.installed = copy.shadow, copy.engine, copy.installed
+        self.peer_notes = copy.peer_notes
 
     def clear(self) -> None:
         """Do what `storage.data_directory.DataDirectory.clear` does."""
         self.log.wipe()
         self.engine = MemoryEngine()
         self.installed = None
+        self.peer_notes = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -363,6 +369,8 @@ class Process:
             on_removed=self._removed,
             doubted=disk.doubted,
             on_doubted=self._doubted,
+            peer_notes=disk.peer_notes,
+            write_peer_notes=self._noted,
             logger=self.logger,
             scheduler=self.scheduler,
             staging=self.staging,
@@ -461,6 +469,9 @@ class Process:
 
     def _doubted(self, doubted: bool) -> None:  # noqa: FBT001 - a callback of one argument
         self.disk.doubted = doubted
+
+    def _noted(self, notes: tuple[PeerNote, ...]) -> None:
+        self.disk.peer_notes = notes
 
     def _removed(self) -> None:
         self.disk.removed = True

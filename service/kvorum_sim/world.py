@@ -129,6 +129,7 @@ class World:
         self._processes: dict[NodeId, Process] = {}
         self._disks = {node_id: self._empty_disk(node_id) for node_id in range(nodes)}
         self._lost: dict[NodeId, list[tuple[int, Shadow]]] = {}
+        self._restored: set[NodeId] = set()
         self._applied: dict[Index, int] = {}
         """CRC of the record at each index; all nodes must apply the same one."""
         self._call_count = 0
@@ -298,6 +299,7 @@ class World:
         disk = self._disks[node_id]
         self._lost.setdefault(node_id, []).append((disk.incarnation, disk.log.shadow))
         disk.restore(copy)
+        self._restored.add(node_id)
         self.inspector.forget(disk.incarnation)
         self.loop.trace(f"restore {node_id}")
 
@@ -576,9 +578,16 @@ class World:
             self.probes[Probe.SYNC_HANGS] += 1
         elif event.startswith("the data of this node were restored"):
             self.probes[Probe.COPY_DOUBTED] += 1
+        elif event.startswith("a peer runs on an older copy"):
+            self._check_suspicion(process, fields["peer"])
         elif event.startswith("peer sent what"):
             # There are no forged frames here, so the node has refused a valid one.
             self.violated(f"{process!r} refuses a frame of node {fields['peer']}: {fields['error']}")
+
+    def _check_suspicion(self, process: Process, peer: object) -> None:
+        """A wrong suspicion would make a healthy cluster wait for all its voters."""
+        if peer not in self._restored:
+            self.violated(f"{process!r} takes node {peer} for an older copy, although that disk was never restored")
 
     def violated(self, what: str) -> NoReturn:
         """

@@ -66,6 +66,7 @@ from kvorum.routing.manager import RoutingSettings
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import KEYS_FILE, ServiceAccounts
 from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.storage._peer_notes import PeerNotesFile
 from kvorum.storage.engines import open_engine
 from kvorum.storage.free_space import FreeSpace
 from kvorum.storage.staging import StagedStores
@@ -202,6 +203,7 @@ class Node:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
             self.scaler = Scaler(settings, settings.pod, api, loop, monotonic, random.Random())
             self.scaler.is_certificate_unusable = self._is_certificate_unusable
+        self._peer_notes = PeerNotesFile(self.directory, self._logger)
         self.scheduler = Scheduler(monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
@@ -314,6 +316,8 @@ class Node:
             on_removed=self.directory.set_removed,
             doubted=self.directory.doubted,
             on_doubted=self.directory.set_doubted,
+            peer_notes=self._peer_notes.read(),
+            write_peer_notes=self._peer_notes.write,
             logger=self._logger,
             scheduler=self.scheduler,
             staging=self.stores,
@@ -446,6 +450,8 @@ class Node:
         if self._restoring is not None:
             await self._restoring.stop()
         await self.consensus.stop(STOP_GRACE_S)
+        self.cluster.peers.promises.note()
+        await self._peer_notes.close()
         if self._space_timer is not None:
             self._space_timer.cancel()
         if self.encryption is not None:

@@ -79,6 +79,7 @@ class Cluster:
             self._check_place(configuration)
         consensus.after_tick.append(self._tick)
         consensus.start()
+        self.peers.promises.start()
         self._standing.listens = self._links is not None and self._standing.is_sole_voter
         if self._links is not None:
             self._links.start(self.peers)
@@ -117,7 +118,7 @@ class Cluster:
         """For the status page: why this node is in no cluster, if so."""
         consensus, refusals = self._consensus, {str(peer): reason for peer, reason in self.peers.refusals.items()}
         other = None if self._standing.holds_nothing else consensus.contacts.other_cluster(consensus.clock())
-        waits_for = self.birth.waits_for or self._sole_voter.waits_for
+        waits_for = self.birth.waits_for or self._sole_voter.waits_for or self.peers.promises.waits_for
         return {
             **({"waits_for": waits_for} if waits_for else {}),
             **({"refused_by": refusals} if refusals else {}),

@@ -190,6 +190,8 @@ class Peers:
         consensus.contacts.greetings[peer] = greeting
         consensus.contacts.gone.discard(peer)
         consensus.health.link_up(peer)
+        if greeting.position is None:
+            self.promises.suspects.excuse(peer, greeting.incarnation)
         self._tell(peer)
         self._birth.consider()
         consensus.manager.link_changed(peer, up=True)
@@ -263,6 +265,7 @@ class Peers:
         contacts.reported(peer, incarnation, report)
         if report.has_data and self._clusters.get(peer) == standing.cluster_id:
             self.promises.applied(peer, incarnation, report.applied_index)
+            self.promises.suspects.reported(peer, report.term)
         self._birth.consider()
 
     def _members_received(self, peer: NodeId, incarnation: Incarnation, payload: bytes) -> None:
@@ -310,7 +313,7 @@ class Peers:
         machine = standing.machine
         if machine is not None:
             self._look_at_committed(*machine.configuration_at(machine.commit_index), now)
-        self.promises.tick()
+        self.promises.tick(now)
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
         readiness = consensus.status.has_backlog(), standing.term if standing.may_serve else None, standing.fullness

@@ -77,6 +77,7 @@ class Consensus:
         """Runs something beside everything else; what it raises ends the process."""
         self._draw = dependencies.randomness.random
         self._note_removed = dependencies.on_removed
+        self.peer_notes, self.write_peer_notes = dependencies.peer_notes, dependencies.write_peer_notes
         self.standing = standing = Standing(settings, dependencies)
         self.contacts = Contacts(settings.node_id, 2 * settings.timings.election_timeout_s, self.clock())
         self.status = Status(standing, self.contacts, dependencies.state, settings, self.clock)

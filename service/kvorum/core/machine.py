@@ -120,6 +120,13 @@ class PeerWaits:
     peer: NodeId
 
 
+@dataclass(frozen=True, slots=True)
+class SuspectsChanged:
+    """These peers may have lost what they promised. They get no vote, and theirs count only if all voters agree."""
+
+    peers: frozenset[NodeId]
+
+
 @dataclass(slots=True)
 class Reminded:
     """The time that `Remind` named has passed."""
@@ -179,6 +186,7 @@ Event: TypeAlias = (
     | PeerReset
     | PeerGone
     | PeerWaits
+    | SuspectsChanged
     | Reminded
     | TransferAsked
     | LogCut

@@ -128,7 +128,7 @@ class Proposer(Elections):
         state = self._state
         if not state.may_stand:
             state.become_follower(state.term, None, "has no vote in the configuration that it learned")
-        elif sum(self._answers.get(voter, False) for voter in state.voters) >= state.quorum:
+        elif self._has_votes():
             self._win()
         else:
             self._ask()

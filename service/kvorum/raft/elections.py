@@ -6,6 +6,9 @@ its term. So a node that was cut off comes back with the term it left with and d
 
 A node whose links report that the leader is gone does not wait for the timeout. It forgets the leader, and asks when it
 is its turn. The others still refuse, unless they have lost the leader too.
+
+A *suspect* may run on an older copy of its data. A majority with a suspect need not hold all committed entries, and
+need not remember all votes. So a suspect gets no vote, and its own vote counts only if all voters agree.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.core.ids import NodeId, Term
+    from kvorum.core.machine import SuspectsChanged
     from kvorum.raft.messages import TimeoutNow
     from kvorum.raft.state import RaftState
 
@@ -36,6 +40,7 @@ class Elections:
         """The leader asked for the candidacy under way."""
         self._answers: dict[NodeId, bool] = {}
         """Per voter, its answer to the candidacy under way; a repeated grant counts once (catalogue bug 5)."""
+        self._suspects: frozenset[NodeId] = frozenset()
         self._asked_at = 0.0
         self._timer_armed = False
         self._round_s = 0.0
@@ -191,6 +196,12 @@ class Elections:
         if state.role == Role.CANDIDATE and peer in state.voters and peer not in self._answers:
             self._ask()
 
+    def suspects_changed(self, event: SuspectsChanged) -> None:
+        """A peer that is no suspect any more is asked again: its answer may rest on a shorter log."""
+        for peer in self._suspects - event.peers:
+            self._answers.pop(peer, None)
+        self._suspects = event.peers
+
     def _win(self) -> None:
         self.won_total += 1
         self._round_s = 0.0
@@ -206,6 +217,8 @@ class Elections:
         one, and the candidate asks only voters of its configuration (dissertation 4.1).
         """
         state = self._state
+        if sender in self._suspects:
+            return  # no refusal: the candidate asks again, and may have shown its log by then
         if request.prevote:
             self._prevote_requested(sender, request)
             return
@@ -246,22 +259,36 @@ class Elections:
         if reply.term > state.term and not is_prevote_grant:
             state.become_follower(reply.term, None, f"node {sender} is in a later term")
             return
-        if state.role != Role.CANDIDATE or reply.prevote != self._prevote or sender not in state.voters:
-            return
-        if reply.granted and reply.term != (self._next_term if self._prevote else state.term):
-            return
-        if not reply.granted and reply.term < state.term and not reply.prevote:
-            return
-        answers = self._answers
+        if sender in state.voters and self._answers_candidacy(reply):
+            self._count(sender, reply)
+
+    def _answers_candidacy(self, reply: VoteReply) -> bool:
+        state = self._state
+        if state.role != Role.CANDIDATE or reply.prevote != self._prevote:
+            return False
+        if reply.granted:
+            return reply.term == (self._next_term if self._prevote else state.term)
+        return reply.prevote or reply.term == state.term
+
+    def _count(self, sender: NodeId, reply: VoteReply) -> None:
+        state, answers = self._state, self._answers
         answers[sender] = reply.granted or answers.get(sender, False)
-        granted = sum(answers[voter] for voter in answers if voter in state.voters)
-        if granted >= state.quorum:
+        if self._has_votes():
             if self._prevote:
                 self._campaign()
             else:
                 self._win()
-        elif len(answers) - granted > len(state.voters) - state.quorum:
+        elif len(answers) - self._grants(state.voters) > len(state.voters) - state.quorum:
             self._lose()
+
+    def _has_votes(self) -> bool:
+        state = self._state
+        has_trusted_majority = self._grants(state.voters - self._suspects) >= state.quorum
+        is_unanimous = self._grants(state.voters) == len(state.voters)
+        return has_trusted_majority or is_unanimous
+
+    def _grants(self, voters: frozenset[NodeId]) -> int:
+        return sum(self._answers.get(voter, False) for voter in voters)
 
     def _lose(self) -> None:
         """A majority refused: wait as a follower; the timer that was drawn when it stood goes on."""

@@ -105,6 +105,9 @@ class Followers:
         """The logs differ before ``next``; the hint lets both sides skip whole terms."""
         if progress.is_stale_rejection(reply.index):
             return
+        if reply.index <= progress.match and progress.node_id not in self._state.voters:
+            # A learner has lost what it had acknowledged. No commit rests on that, so the learner may begin again.
+            progress.match = 0
         log = self._state.log
         hint_index = min(reply.hint_index, reply.index - 1)
         if hint_index < log.base_index:

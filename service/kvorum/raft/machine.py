@@ -26,6 +26,7 @@ from kvorum.core.machine import (
     Role,
     SnapshotInstalled,
     SnapshotSent,
+    SuspectsChanged,
     Ticked,
     TransferAsked,
 )
@@ -120,6 +121,7 @@ class RaftMachine(RaftState):
             PeerReset: self._peer_reset,
             PeerGone: self._peer_gone,
             PeerWaits: self._peer_waits,
+            SuspectsChanged: self._elections.suspects_changed,
             Reminded: self._reminded,
             TransferAsked: self._transfer_asked,
             LogCut: self._log_cut,

@@ -56,8 +56,8 @@ BUGS: Final = (
         "Grants of an earlier candidacy count in the present one.",
         (
             edit(
-                "raft.elections:Elections.vote_answered",
-                ("if reply.granted and reply.term != (self._next_term if self._prevote else state.term):", "if False:"),
+                "raft.elections:Elections._answers_candidacy",
+                ("reply.term == (self._next_term if self._prevote else state.term)", "True"),
             ),
         ),
     ),
@@ -67,7 +67,7 @@ BUGS: Final = (
         "Grants are counted by message, not by voter.",
         (
             edit(
-                "raft.elections:Elections.vote_answered",
+                "raft.elections:Elections._count",
                 (
                     "answers[sender] = reply.granted or answers.get(sender, False)",
                     "answers[sender] = answers.get(sender, 0) + reply.granted",

@@ -131,7 +131,6 @@ async def restore_until_doubted(world, node_id, copy):
     await world.until(lambda: world.probes[Probe.COPY_DOUBTED], within_s=5, what="the node to hear of its promise")
 
 
-@pytest.mark.xfail(strict=True, reason="the leader does not send again what a learner has acknowledged")
 def test_learner_on_an_older_copy_of_its_disk_is_promoted(monkeypatch):
     """Its doubt ends although no change of the members makes it a learner."""
     world = World(0)

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     import structlog
 
     from kvorum.consensus.loop.scheduler import Scheduler
+    from kvorum.core._peer_note import PeerNote
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Incarnation, NodeId
     from kvorum.core.ports import Log, PeerLinks, StagingArea, StateMachine
@@ -109,5 +110,9 @@ class Dependencies:
     """The data directory holds less than it has promised."""
     on_doubted: Callable[[bool], None] = _unmarked
     """Writes that into the data directory, or that it is over."""
+    peer_notes: tuple[PeerNote, ...] = ()
+    """How far the peers had come, as earlier processes have noted it."""
+    write_peer_notes: Callable[[tuple[PeerNote, ...]], None] = _unmarked
+    """Replaces those notes in the data directory, in the background."""
     cpu_s: Callable[[], float] = float
     """Processor time that this process has used; by default none, as in virtual time."""

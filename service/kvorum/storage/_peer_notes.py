@@ -1,0 +1,89 @@
+"""
+The file ``peers.json``: how far each peer had come (docs/formats/log.md).
+
+A missing, damaged or outdated file only protects less. So no error here stops the node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import zlib
+from concurrent.futures import Future, ThreadPoolExecutor
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core._peer_note import PeerNote
+from kvorum.core.errors import KvorumError
+from kvorum.storage.data_directory import _replace
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    import structlog
+
+    from kvorum.storage.data_directory import DataDirectory
+
+_FILE: Final = "peers.json"
+_DRAFT: Final = "peers.json.new"
+
+
+class PeerNotesFile:
+    """Reads the notes at a start, and writes them in a thread."""
+
+    def __init__(self, directory: DataDirectory, logger: structlog.typing.FilteringBoundLogger) -> None:
+        self._directory = directory
+        self._logger = logger
+        self._writer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="kvorum-peer-notes")
+        self._last_write: Future[None] | None = None
+        self._is_failing = False
+
+    def read(self) -> tuple[PeerNote, ...]:
+        """The notes that an earlier process has written in this cluster."""
+        try:
+            document = json.loads(self._path(_FILE).read_bytes())
+            notes = tuple(PeerNote(**peer) for peer in document["peers"])
+            if document["crc32"] != _checksum(notes):
+                msg = "checksum does not match"
+                raise ValueError(msg)
+            return notes if document["cluster_id"] == self._cluster_id() else ()
+        except FileNotFoundError:
+            return ()
+        except (OSError, ValueError, TypeError, KeyError) as error:
+            text = f"{_FILE} cannot be read: this node may miss that a peer runs on an older copy of its data"
+            self._logger.warning(text, error=str(error))
+            return ()
+
+    def write(self, notes: Sequence[PeerNote]) -> None:
+        """Replace the notes soon. Notes that still wait for a slow disk are dropped."""
+        peers = [note._asdict() for note in notes]
+        document = {"cluster_id": self._cluster_id(), "peers": peers, "crc32": _checksum(notes)}
+        if self._last_write is not None:
+            self._last_write.cancel()
+        self._last_write = self._writer.submit(self._store, document)
+
+    async def close(self) -> None:
+        """Wait for the last write, which needs the data directory to be open."""
+        self._writer.shutdown(wait=False)
+        if self._last_write is not None:
+            await asyncio.wrap_future(self._last_write)
+
+    def _store(self, document: object) -> None:
+        try:
+            _replace(self._path(_FILE), self._path(_DRAFT), document)
+        except (OSError, KvorumError) as error:
+            if not self._is_failing:
+                self._logger.warning("the notes on the peers cannot be written", file=_FILE, error=str(error))
+            self._is_failing = True
+        else:
+            self._is_failing = False
+
+    def _cluster_id(self) -> str:
+        return (self._directory.cluster_id or b"").hex()
+
+    def _path(self, name: str) -> Path:
+        return self._directory.pin.route(self._directory.path / name)
+
+
+def _checksum(notes: Sequence[PeerNote]) -> int:
+    return zlib.crc32(json.dumps(notes).encode())
