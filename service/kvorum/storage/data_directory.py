@@ -7,6 +7,7 @@ A node's data directory: its identity, its lock, and where log and store are in 
     kvorum.json    identity: format, incarnation, cluster id (docs/formats/log.md)
     store.json     which directory is the store, and of which engine; without it, ``state`` and the default engine
     log/           consensus log
+    peers.json     how far the peers have come (`_peer_notes`); optional
     service-account-keys.json    public keys of Kubernetes (`security.service_accounts`); may be deleted
     state/         storage engine; ``state.1`` and so on after snapshots were installed
 

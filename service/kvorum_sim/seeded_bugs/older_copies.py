@@ -49,6 +49,12 @@ BUGS: Final = (
         "test_peer_is_a_suspect_until_it_has_shown_its_log",
     ),
     _bug(
+        "healthy peer is not asked again",
+        "A candidate waits out its timeout if a peer's vote came before the end of that peer's log.",
+        edit("raft.elections:Elections.suspects_changed", ("self._answers.pop(peer, None)", "pass")),
+        "test_healthy_peer_that_shows_its_log_after_its_answer_is_asked_again",
+    ),
+    _bug(
         "only lengths are compared",
         "A node shows its current term instead of its last entry's, so a long log passes for a complete one.",
         edit(f"{_PROMISES}.told", ("self.log_end", "self.position")),

@@ -160,15 +160,38 @@ def test_copy_that_has_caught_up_with_the_note_alone_stays_a_suspect(world, rest
     world.run(story())
 
 
+def hide_log_end(manager):
+    send = manager.send
+    manager.send = lambda peer, kind, parts: kind != frames.POSITION and send(peer, kind, parts)
+    return send
+
+
 def test_peer_is_a_suspect_until_it_has_shown_its_log(world):
     async def story():
         await settled(world)
         wanted = await revert(world, await outgrown_copy(world, REVERTED))
         world.start(BEHIND)
-        manager = world.start(REVERTED).consensus.manager
-        send = manager.send
-        manager.send = lambda peer, kind, parts: kind != frames.POSITION and send(peer, kind, parts)
+        hide_log_end(world.start(REVERTED).consensus.manager)
         await only_the_intact_node_ends_the_wait(world, wanted)
+
+    world.run(story())
+
+
+def test_healthy_peer_that_shows_its_log_after_its_answer_is_asked_again(world):
+    async def story():
+        await settled(world)
+        await asyncio.sleep(REPORTED_S + NOTED_S)
+        crash_all(world)
+        candidate = world.start(0).consensus.standing.machine
+        peer = world.start(1)
+        send = hide_log_end(peer.consensus.manager)
+        peer.consensus.ticker.stop()  # so only node 0 stands
+        await asyncio.sleep(0.25)
+        assert world.leader() is None
+        peer.consensus.manager.send = send
+        peer.cluster.peers.tell_all()
+        await serving(world)
+        assert candidate.statistics()["prevotes_lost_total"] == 0
 
     world.run(story())
 
