@@ -98,7 +98,7 @@ class NodeStatus(_Marked):
     cluster_version: int = 0
     """The feature level that all members support, as this node has applied it; 0 from releases before 0.3.0."""
     sickness: str | None = None
-    """What makes the node slower than its peers: ``disk``, ``full``, ``store``, ``cpu`` or ``network``."""
+    """Why the node is sick: ``disk``, ``full``, ``store``, ``cpu``, ``network`` or ``damaged``."""
     aside: bool = False
     """Whether the node has stepped aside: it is sick, and leaves its work to a healthy majority."""
     store_full: str | None = None

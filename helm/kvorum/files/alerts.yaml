@@ -252,6 +252,16 @@ groups:
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} is sick ({{ $labels.reason }}), and cannot keep up with its peers.
           runbook_url: docs/operations/runbooks.md#kvorumnodesick
 
+      - alert: KvorumNodeDamaged
+        expr: max by (namespace, job, pod) (kvorum_node_damaged) == 1
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: a kvorum node has damaged data
+          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, and needs a new volume.
+          runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
+
       - alert: KvorumApplyLag
         expr: max by (namespace, job, pod) (kvorum_raft_apply_lag_entries) > 5000
         for: 5m

@@ -103,6 +103,12 @@ class AdminClient:
         self.answered_by = ""
         """HTTP endpoint of the node that the last answer came from."""
 
+    def pass_over(self) -> bool:
+        """From now on, ask only the nodes after the one that has answered last; False if there are none."""
+        rest = self._https[self._https.index(self.answered_by) + 1 :]
+        self._https = rest or self._https
+        return bool(rest)
+
     def get(self, path: str) -> dict[str, Any]:
         """
         JSON document at a path.

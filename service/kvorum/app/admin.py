@@ -39,6 +39,8 @@ _CUT_OFF: Final = (
     "acknowledged writes: kvorum snapshot save --stale (over HTTP: /snapshot?stale=true)"
 )
 
+_DAMAGED: Final = "the data of this node is damaged; save from another node, or name all nodes with --endpoints"
+
 _CHANGES: Final = {
     "member-add": Action.ADD,
     "member-promote": Action.PROMOTE,
@@ -241,6 +243,8 @@ class Administration:
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""
         if not stale:
+            if self._standing.damage and self._standing.verdict.defers:  # a peer is better off
+                return Refusal(ErrorCode.UNAVAILABLE, _DAMAGED)
             refusal = await confirm(self._consensus.reads, self._consensus.clock, TIMEOUT_S)
             if refusal is not None:
                 return refusal._replace(code=ErrorCode.UNAVAILABLE, text=_CUT_OFF)

@@ -33,9 +33,15 @@ class StateHasher:
     """
 
     def __init__(
-        self, executor: KvStoreExecutor, applier: Applier, scheduler: Scheduler, fail: Callable[[BaseException], None]
+        self,
+        executor: KvStoreExecutor,
+        applier: Applier,
+        scheduler: Scheduler,
+        fail: Callable[[BaseException], None],
+        notice: Callable[[BaseException], object] = lambda _: None,
     ) -> None:
-        """``fail`` ends the process, as after any other read that finds the store damaged."""
+        """``notice`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
+        self._notice = notice
         self._fail = fail
         self._executor = executor
         self._applier = applier
@@ -61,6 +67,7 @@ class StateHasher:
             async with self._busy:
                 return await self._hash(wanted)
         except StorageFailedError as error:
+            self._notice(error)
             asyncio.get_running_loop().call_later(ANSWER_S, self._fail, error)
             raise
         finally:

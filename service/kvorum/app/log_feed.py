@@ -10,6 +10,7 @@ from kvorum.consensus.requests.reads import confirm
 from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
 
 if TYPE_CHECKING:
+    from kvorum.app._damage import Damage
     from kvorum.app.last_backup import BackupRecord
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
@@ -25,8 +26,9 @@ CONFIRM_S: Final = 3.0
 class LogFeed:
     """Reads the node's own log, so it keeps nothing for a reader."""
 
-    def __init__(self, consensus: Consensus, log: SegmentedLog, record: BackupRecord) -> None:
+    def __init__(self, consensus: Consensus, log: SegmentedLog, record: BackupRecord, damage: Damage) -> None:
         self._consensus, self._log, self._record = consensus, log, record
+        self._damage = damage
 
     async def after(self, after: Index | None) -> tuple[dict[str, object], bytes] | Refusal:
         """Where the cluster stands, and the first of the records above this index; none if they have left the log."""
@@ -45,6 +47,7 @@ class LogFeed:
                 after = entries[-1].index
                 await asyncio.sleep(0)
         except StorageFailedError as problem:
+            self._damage.notice(problem)
             return Refusal(ErrorCode.UNAVAILABLE, str(problem))
         return head | {"crc": crc} | self._record.for_archiver(), b"".join(blocks)
 

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 import kvorum
+from kvorum.app._damage import Damage, with_advice
 from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption, credentials_of
@@ -166,6 +167,7 @@ class Node:
             self._open_files(undo)
             undo.pop_all()
         self._connect_parts()
+        self._damage = Damage(settings, self.directory, self.consensus, self._logger)
         self._volume = VolumeWatch(self.space, self._headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
@@ -285,7 +287,16 @@ class Node:
     def _store_statistics(self) -> EngineStatistics:
         """The engine's statistics, with the number of keys that clients see."""
         figures = self.engine.statistics()
-        return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
+        with self._damage.tolerated():
+            return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
+        return figures
+
+    def _status_of_data(self) -> dict[str, object]:
+        """Where the data has come from, and whether it is sound."""
+        origin: dict[str, object] = {}
+        with self._damage.tolerated():
+            origin = restored_from(self.stores.engine, self.consensus.standing.cluster_id)
+        return origin | self._damage.status()
 
     def _sizes(self) -> dict[str, int]:
         stored = self.engine.files().bytes
@@ -345,7 +356,7 @@ class Node:
             from kvorum.app.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
-            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups)
+            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups, self._damage)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
                 self.settings.http_port,
@@ -354,7 +365,7 @@ class Node:
                 ready=self.consensus.status.readiness,
                 started=lambda: self.started,
                 status=self.status,
-                state_hash=StateHasher(self.executor, self.consensus.applier, self.scheduler, self._fail).at,
+                state_hash=self._state_hasher().at,
                 admin=Administration(
                     self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm, feed
                 ),
@@ -383,6 +394,9 @@ class Node:
             self.scaler.start(self.cluster, self.consensus, self.directory, self._fail)
         self._recognise_pods()
         self.started = True
+
+    def _state_hasher(self) -> StateHasher:
+        return StateHasher(self.executor, self.consensus.applier, self.scheduler, self._defect, self._damage.notice)
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
@@ -474,7 +488,7 @@ class Node:
             self._close_store()
 
     def _close_store(self) -> None:
-        with closing(self.directory), closing(self.stores):
+        with closing(self.directory), self._damage.tolerated(), closing(self.stores):
             self.check_directory()
             if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
                 self.consensus.upkeep.finish(LAST_SWEEP_S)
@@ -502,6 +516,7 @@ class Node:
                 lambda: cache_metrics(self.cache.leader.caches, named=self._metrics_show_names()),
                 lambda: volume_metrics(self.directory.path),
                 self._backups.metrics,
+                self._damage.metrics,
                 lambda: edge_metrics(self.server),
                 lambda: self._declared.metrics() if self._declared is not None else (),
                 lambda: link_metrics(self.links) if self.links is not None else (),
@@ -562,7 +577,7 @@ class Node:
             "checks": dict(self.consensus.status.readiness()),
             "stopping": self.consensus.standing.stops_soon,
             **self._backups.status(),
-            **restored_from(self.stores.engine, self.consensus.standing.cluster_id),
+            **self._status_of_data(),
             **self.cluster.status(),
             **(self._restoring.status() if self._restoring is not None else {}),
             **({"access": self._declared.status()} if self._declared is not None else {}),
@@ -591,7 +606,7 @@ class Node:
             elif isinstance(error, OutOfSpaceError):
                 self.consensus.applier.flush_refused()
             else:
-                self._fail(error)
+                self.consensus.applier.flush_failed(error)
 
         self._flushing = self._loop.run_in_executor(None, self.engine.flush)
         self._flushing.add_done_callback(finished)
@@ -604,6 +619,7 @@ class Node:
             self._fail(error)
             return
         self._volume.look()
+        self._damage.look()
         self._overview.look()
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:
@@ -621,8 +637,15 @@ class Node:
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
+        if self._damage.notice(error) and self.links is not None:
+            return  # its peers may need its vote
         if isinstance(error, (StorageFailedError, AssertionError)):
-            self._fail(error)
+            self.end(error)
+
+    def end(self, error: BaseException) -> None:
+        """End the node. If damage is the cause, the next start knows it."""
+        self._damage.notice(error)
+        self._fail(with_advice(error, self.settings))
 
 
 def _machine_ms() -> int:

@@ -15,12 +15,14 @@ import gc
 import os
 import signal
 import sys
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 import uvloop
 
 import kvorum
+from kvorum.app._damage import with_advice
 from kvorum.app._signals import LOOK_S, take_signals
 from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
@@ -72,8 +74,8 @@ def die(error: BaseException) -> None:
     os._exit(ExitCode.FAILED if expected else ExitCode.NODE_STOPPED)
 
 
-def _unhandled(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    die(context.get("exception") or RuntimeError(str(context.get("message"))))
+def _unhandled(end: Callable[[BaseException], None], _: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    end(context.get("exception") or RuntimeError(str(context.get("message"))))
 
 
 def _begin_log(settings: Settings) -> None:
@@ -101,7 +103,7 @@ def _watch_signals(stop: asyncio.Event, opened: Callable[[], Node | None]) -> No
 
 async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[Node], Pages] | None) -> None:
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(_unhandled)
+    loop.set_exception_handler(partial(_unhandled, die))
     for warning in warnings:
         log.warning("configuration", note=warning)
     log.info(
@@ -122,6 +124,7 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
     if node is None:
         log.info("stopped", node_id=settings.node_id)
         return
+    loop.set_exception_handler(partial(_unhandled, node.end))
     await node.start(pages=None if pages is None else pages(node))
     gc.collect()
     gc.freeze()
@@ -150,8 +153,10 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
         with contextlib.suppress(AttributeError):  # only glibc has it
             ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
         uvloop.run(_live(settings, warnings, pages))
-    except KvorumError as error:
-        print(f"kvorum: {error}", file=sys.stderr)
+    except Exception as error:
+        if not isinstance(advised := with_advice(error, settings), KvorumError):
+            raise
+        print(f"kvorum: {advised}", file=sys.stderr)
         return ExitCode.FAILED
     finally:
         stop_logging()

@@ -4,16 +4,17 @@ from __future__ import annotations
 
 from math import inf
 from time import monotonic, time
-from typing import IO, TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.admin._download import download
 from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
 from kvorum.admin.client import AdminError
 from kvorum.archiver.copier import suits
 from kvorum.backup.archive import Listing
 from kvorum.backup.catalogue import Moment, Timeline
-from kvorum.backup.chunks import SnapshotFileError, read_chunks
+from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.names import ARCHIVER, RENEW_S
 from kvorum.backup.retention import HOW_TO_END
 
@@ -206,8 +207,7 @@ class Keeper:
     def _save(self, run: Run, reason: str) -> None:
         log.info("taking a backup", reason=reason)
         client, began = self._nodes.client(READ_TIMEOUT_S), monotonic()
-        with client.open("GET", "/snapshot") as response:
-            saved = self._to.write(read_chunks(cast("IO[bytes]", response)), self._unless_stopped)
+        saved = download(client, "/snapshot", lambda chunks: self._to.write(chunks, self._unless_stopped), log.warning)
         log.info("saved", name=saved.name, bytes=saved.size)
         self._listed, manifest = None, saved.summary.manifest
         if reason == run.waits:  # two archivers with different keys would otherwise save in turns without a pause

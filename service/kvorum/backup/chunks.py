@@ -23,6 +23,10 @@ class SnapshotFileError(KvorumError):
     """A snapshot cannot be written, or is damaged."""
 
 
+class BrokenStreamError(SnapshotFileError):
+    """A snapshot did not arrive whole."""
+
+
 class NoSnapshotError(SnapshotFileError):
     """The file is no snapshot."""
 

@@ -12,7 +12,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from kvorum.backup.age import fingerprints, parse_recipients
-from kvorum.backup.chunks import FileCheck, SnapshotFileError, verified_chunks
+from kvorum.backup.chunks import BrokenStreamError, FileCheck, SnapshotFileError, verified_chunks
 from kvorum.backup.envelope import sealed
 from kvorum.backup.folders import Directory, PlaceError
 from kvorum.backup.lineage import Restored
@@ -106,7 +106,7 @@ class Destination:
                     yield chunk
             except SnapshotFileError as problem:
                 message = f"the snapshot did not arrive whole: {problem}; try again"
-                raise SnapshotFileError(message) from problem
+                raise BrokenStreamError(message) from problem
 
         def counted(pieces: Iterable[bytes]) -> Iterator[bytes]:
             nonlocal size

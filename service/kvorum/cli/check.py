@@ -19,6 +19,7 @@ from kvorum.cli.output import print_json, say_waiting
 from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
+from kvorum.core.status import Sickness
 from kvorum.observe._placement import Placement, describe_placement
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
@@ -38,6 +39,7 @@ LEARNERS_S: Final = 10.0
 LINEARIZABLE: Final = "read_index"
 
 FOREIGN: Final = "from here its address leads to another cluster; behind a tunnel, run the check at the other end"
+DAMAGED: Final = "its data is damaged; kvorum status says what to do"
 ALONE: Final = "still a learner beside the only voter, so new writes may be on one disk; start it, or let it catch up"
 
 
@@ -133,6 +135,8 @@ class Check:
             else:
                 if self._cluster_id and status.cluster_id and status.cluster_id != self._cluster_id:
                     self.reports[node_id].problems.append(FOREIGN)
+                elif status.sickness == Sickness.DAMAGED:
+                    self.reports[node_id].problems.append(DAMAGED)
                 return not self.reports[node_id].problems
             await asyncio.sleep(PAUSE_S)
 

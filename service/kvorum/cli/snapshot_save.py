@@ -9,10 +9,11 @@ import sys
 from contextlib import closing, redirect_stdout, suppress
 from pathlib import Path
 from time import monotonic, time
-from typing import IO, TYPE_CHECKING, Annotated, Final, cast
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
+from kvorum.admin._download import download
 from kvorum.admin.backup_reports import (
     READ_TIMEOUT_S,
     REPORT_TIMEOUT_S,
@@ -24,7 +25,7 @@ from kvorum.admin.client import AdminError
 from kvorum.archiver.nodes import Nodes, set_back
 from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.archive import Listing
-from kvorum.backup.chunks import SnapshotFileError, read_chunks
+from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import SAVE
@@ -194,9 +195,9 @@ class SaveCommand:
         client, began = target.admin(READ_TIMEOUT_S), monotonic()
         nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
         path = "/snapshot?stale=true" if stale else "/snapshot"
-        with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
+        with one_line_if_it_fails(_INTERRUPTED):
             try:
-                saved = self._write(read_chunks(cast("IO[bytes]", response)))
+                saved = download(client, path, self._write, note, can_start_over=self._to.folder is not None)
             except SnapshotFileError as problem:
                 if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
                     report_failure(target.admin(REPORT_TIMEOUT_S), problem)

@@ -6,6 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cli._soundness import damage_lines
 from kvorum.cli._status_limits import limit_lines
 from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
@@ -57,6 +58,7 @@ _FROM_PAGES: Final = (
     "cluster_version",
     "cluster_version_held_back_by",
     "connections",
+    "damage",
     "engine",
     "last_backup",
     "membership",
@@ -138,7 +140,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     _print_reasons(nodes, leader, pages)
     for line in limit_lines(nodes, leader, pages):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
-    for line in (*_sick_lines(nodes), *_stopping_lines(pages), *_certificate_lines(pages)):
+    for line in (*_sick_lines(nodes), *damage_lines(pages), *_stopping_lines(pages), *_certificate_lines(pages)):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     if problem is not None:
         console().print(problem, style="red", markup=False)

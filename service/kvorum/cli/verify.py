@@ -10,6 +10,7 @@ from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.admin.client import HTTP_HINT, AdminError
+from kvorum.cli._soundness import damage_lines
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, print_json
@@ -101,6 +102,8 @@ async def compare(nodes: Sequence[Node]) -> Verdict:
     for _ in range(ROUNDS_MAX):
         pages = await _of_each(nodes, not_asked, _read_page)
         must_be_one_cluster(pages)
+        if damage := damage_lines(pages):
+            raise KvorumError("\n".join(damage))
         applied = max(int(page["applied_index"]) for page in pages.values())
         now = loop.time()
         seen, last = last, (now, applied)
@@ -142,7 +145,7 @@ async def verify(target: Target) -> int:
     """
     Compare the data of all members, by a hash at the same log index. One endpoint is enough to find the members.
 
-    The exit code is 1 if the data differs, and 6 if some member could not be asked.
+    The exit code is 1 if the data differs or is damaged, and 6 if some member could not be asked.
     """
     nodes = await Asked(target).find_nodes()
     if problem := two_leaders({node.endpoint: node.answer for node in nodes}):

@@ -50,6 +50,9 @@ HEIR_S: Final = 0.3
 DEAF_TIMEOUTS: Final = 0.85
 """A leader that hears nobody names an heir after this part of the election timeout, just before it steps down."""
 
+SPARED_S: Final = 5.0
+"""A damaged node gets ready after this time without a healthy majority. After a start, it must first hear its peers."""
+
 _WHY: Final = {
     **CAUSES,
     Sickness.DISK: "the disk of this node does not answer in time",
@@ -113,15 +116,24 @@ class Health:
         if standing.is_leader:
             self._led_at = now
         step_s = meter.look(now, consensus.ticker.late_s, sample)
-        if standing.verdict is not HEALTHY or meter.waits or self._misses_somebody(now):
+        if standing.verdict is not HEALTHY or standing.damage or meter.waits or self._misses_somebody(now):
             self._doubt_until = now + DOUBT_S
         if now >= self._doubt_until:
             self._unanswered_s.clear()
             return
         self._await_answers(now, step_s)
         self._carry_out(now, self._judge.judge(now, self._facts(now)))
+        if standing.damage and self._may_be_spared():
+            standing.spared_until = now + SPARED_S
         if now >= self._ask_at:
             self._ask(now)
+
+    def _may_be_spared(self) -> bool:
+        """Whether this node stands aside, or has just started and cannot know yet."""
+        standing, consensus = self._standing, self._consensus
+        has_just_started = consensus.manager.leader_changes_total == 0
+        could_step_aside = len(self._others()) >= standing.members.quorum
+        return standing.verdict.aside or (has_just_started and could_step_aside)
 
     def _await_answers(self, now: float, step_s: float) -> None:
         has_had_leader = self._consensus.manager.leader_changes_total > 0
@@ -164,7 +176,7 @@ class Health:
     def _tell(self, peers: list[NodeId], kind: int, stamp: float) -> None:
         standing, links, now = self._standing, self._dependencies.links, self._clock()
         assert links is not None
-        is_behind = self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
+        is_behind = standing.is_stuck or self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
         can_lead = standing.is_participating and not (is_behind or standing.doubted or standing.stops_soon)
         leader = standing.leader
         if leader is not None and not standing.is_leader:
@@ -245,11 +257,22 @@ class Health:
             (Sickness.FULL, not standing.has_space),
             (Sickness.DISK, standing.log_hangs),
             (Sickness.NETWORK, is_cut_off and not standing.is_leader),  # a leader steps down by itself
+            (Sickness.DAMAGED, standing.damage is not None),
         )
         failure = next((reason for reason, applies in failures if applies), None)
         slow, quorum = self._meter.slow(now), standing.members.quorum
         awaits_heir = now - self._led_at < HEIR_S and self._other_leader(now) is None
-        return Facts(quorum, peers, slow, failure, is_cut_off, standing.is_leader, awaits_heir, self._caught_up())
+        return Facts(
+            quorum,
+            peers,
+            slow,
+            failure,
+            is_cut_off,
+            standing.is_leader,
+            awaits_heir,
+            self._caught_up(),
+            standing.is_stuck,
+        )
 
     def _other_leader(self, now: float) -> NodeId | None:
         """Who leads instead of this node. A silent node knows it only from its peers."""
@@ -276,7 +299,7 @@ class Health:
 
     def _carry_out(self, now: float, verdict: Verdict) -> None:
         standing, before = self._standing, self._standing.verdict
-        if verdict is not HEALTHY and not self._consensus.settings.steps_aside:
+        if verdict is not HEALTHY and not (self._consensus.settings.steps_aside or standing.damage):
             verdict = Verdict(verdict.sickness, verdict.ails)
         standing.verdict = verdict
         if verdict[:3] != before[:3]:

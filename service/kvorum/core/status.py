@@ -31,6 +31,9 @@ class Sickness:
     NETWORK = "network"
     """Its links are slow or cut."""
     ALL = (DISK, FULL, STORE, CPU, NETWORK)
+    """The reasons for which a node measures its waits."""
+    DAMAGED = "damaged"
+    """It has found damage in its files. This sickness does not pass."""
 
 
 @dataclass(frozen=True, slots=True)

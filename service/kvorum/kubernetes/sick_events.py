@@ -10,9 +10,9 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.status import Health
+from kvorum.core.status import Health, Sickness
 from kvorum.kubernetes.events import PERIOD_S
-from kvorum.observe.sickness import describe_sickness
+from kvorum.observe.sickness import advise_on_damage, describe_sickness
 
 if TYPE_CHECKING:
     from kvorum.config.pod import Pod
@@ -54,7 +54,10 @@ class SickEvents:
                 self._report_recovery(member, now)
 
     def _report_trouble(self, member: MemberStatus, now: float) -> None:
-        if member.sickness:
+        if member.sickness == Sickness.DAMAGED:
+            advice = advise_on_damage(self._pod, member.node_id)
+            reason, text = "NodeDamaged", f"{self._name(member)} has damaged data: {advice}"
+        elif member.sickness:
             reason, text = "NodeSick", describe_sickness(self._name(member), member.sickness, aside=member.aside)
         elif (member.last_contact_age_s or 0) > SILENT_S:
             reason, text = "NodeUnreachable", f"{self._name(member)} does not answer: it is down, frozen or cut off."

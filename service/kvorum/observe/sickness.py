@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
+from kvorum.core.errors import REBUILD
 from kvorum.core.status import Sickness
+
+if TYPE_CHECKING:
+    from kvorum.config.pod import Pod
 
 CAUSES: Final = {
     Sickness.DISK: "its disk is slow or hangs",
@@ -12,6 +16,7 @@ CAUSES: Final = {
     Sickness.STORE: "its store reads or writes slowly",
     Sickness.CPU: "it gets too little CPU time",
     Sickness.NETWORK: "its network links are slow or cut",
+    Sickness.DAMAGED: "its data is damaged",
 }
 
 
@@ -20,3 +25,13 @@ def describe_sickness(node: str, sickness: str, *, aside: bool) -> str:
     cause = CAUSES.get(sickness, "the cause is one that only a later release knows")
     effect = "It has stepped aside, and the other nodes do its work" if aside else "It has not stepped aside"
     return f"{node} is sick ({sickness}): {cause}. {effect}."
+
+
+def advise_on_damage(pod: Pod | None, node_id: int) -> str:
+    """What to do about a damaged node. ``pod`` is any pod of its StatefulSet, or None outside Kubernetes."""
+    runbook = "docs/operations/runbooks.md#kvorumnodedamaged"
+    if pod is None:
+        return f"if the other nodes are a healthy majority, {REBUILD}. See {runbook}"
+    name, delete = pod.name_of(node_id), f"kubectl -n {pod.namespace} delete"
+    commands = f"{delete} pvc data-{name} --wait=false && {delete} pod {name}"
+    return f"if the other pods are a healthy majority, replace its volume with `{commands}`. Otherwise see {runbook}"

@@ -161,6 +161,9 @@ class RoutingManager:
                 Refusal(ErrorCode.STALE, "local reads on a follower are switched off (allow_stale_reads = false)")
             )
             return False
+        if standing.is_stuck:
+            pending.refused(standing.gone())
+            return False
         age = self._status.contact_age_s()
         if age > settings.max_staleness_s:
             text = f"last contact with a leader is {age:.1f} s old, more than max_staleness_ms allows; use another node"
@@ -233,6 +236,9 @@ class RoutingManager:
         Refuses it with FUTURE_VERSION if nothing came for a second, so that it can ask again; and at once if this node
         hears of nothing new any more: then whoever follows the changes should do so at another one.
         """
+        if self._standing.is_stuck:
+            pending.refused(self._standing.gone())
+            return
         age = self._status.contact_age_s()
         if age > self.settings.max_staleness_s:
             text = (

@@ -71,7 +71,7 @@ class StagedStores:
         self._path = None
         old, self._old = self._old, None
         if old is not None:
-            with contextlib.suppress(OutOfSpaceError):  # the old store is not needed any more
+            with contextlib.suppress(StorageFailedError):  # the old store is not needed any more, and may be damaged
                 await asyncio.to_thread(old.close)
         await asyncio.to_thread(self._directory.remove_other_stores)
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from kvorum.config.listening import is_loopback, listening_sockets
+from kvorum.core._damage import damage_behind
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
@@ -390,7 +391,7 @@ class ThriftServer:
 
     def _defect(self, method: str, defect: BaseException) -> None:
         now = self.edge.clock()
-        if now - self._defect_logged >= LOG_INTERVAL_S:
+        if now - self._defect_logged >= LOG_INTERVAL_S and not damage_behind(defect):
             self._defect_logged = now
             self._log.error("a request failed with a defect", method=method, exc_info=defect)
         if self._on_defect is not None:

@@ -991,6 +991,24 @@ tests:
         alertname: KvorumNodeSick
         exp_alerts: []
 
+  # KvorumNodeDamaged: A node finds damage, and later gets a new volume.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_node_damaged{namespace="db", job="bad", pod="k-0"}', values: 0x4 1x10 0x10}
+      - {series: 'kvorum_node_damaged{namespace="db", job="bad", pod="k-1"}', values: 0x25}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: KvorumNodeDamaged
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0}
+            exp_annotations:
+              summary: a kvorum node has damaged data
+              description: Node k-0 of db/bad has found damage in its files, and needs a new volume.
+              runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
+      - eval_time: 17m
+        alertname: KvorumNodeDamaged
+        exp_alerts: []
+
   # KvorumAlarm: A disk is full, another hangs; one hung for a moment.
   - interval: 1m
     input_series:

@@ -111,6 +111,9 @@ class Applier:
         self._flush_refused = False
         self.has_space = True
         """False from a write or a flush that met a full disk until one succeeds."""
+        self.survives: Callable[[BaseException], bool] = lambda _: False
+        """Whether the node lives on after this error of the store. Nothing is applied then until `restart`."""
+        self._is_stuck = False
         self.stalled = False
         self.stalls_total = 0
         self.flushes_total = 0
@@ -129,8 +132,17 @@ class Applier:
 
     def prepare(self, batch: EntryBatch) -> None:
         """Use the wait for the commit of a group: if nothing is to be applied before it, do all but its write."""
-        if not (self._queue or self._halted or self._paused):
-            self._state.prepare(batch.entries)
+        if not (self._queue or self._halted or self._paused or self._is_stuck):
+            try:
+                self._state.prepare(batch.entries)
+            except Exception as error:  # noqa: BLE001 - raised again unless it is damage
+                self._give_up(error)
+
+    def _give_up(self, error: BaseException) -> None:
+        if not self.survives(error):
+            raise error
+        self._steps = None
+        self._is_stuck = self.stalled = True
 
     def pump(self) -> None:
         """Apply one slice now, unless a later turn of the loop is already booked; book one for what remains."""
@@ -162,7 +174,7 @@ class Applier:
         assert not self.flushing, "a flush reports on the store it was begun with"
         self._queue.clear()
         self._steps = None
-        self.stalled = False
+        self.stalled = self._is_stuck = False
         self.durable_index = index
         self._write_refused = self._flush_refused = False
         self._look_at_space()
@@ -198,7 +210,7 @@ class Applier:
 
     def _slice(self) -> None:
         """One slice of the group at the head."""
-        if not self._queue or self._halted or self._paused:
+        if not self._queue or self._halted or self._paused or self._is_stuck:
             return
         started = self._clock()
         if self._steps is None:
@@ -208,14 +220,8 @@ class Applier:
         entries = self._queue[0].entries
         try:
             outcomes = next(self._steps)
-        except WriteStalledError:
-            self._try_later(max(STALL_RETRY_S, entry_bytes(entries) / STALL_RETRY_BYTES_PER_S))
-            return
-        except OutOfSpaceError:
-            # Nothing is lost: what the store could not flush it keeps, and the log holds this group and all before it.
-            self._write_refused = True
-            self._look_at_space()
-            self._try_later(SPACE_RETRY_S)
+        except Exception as error:  # noqa: BLE001 - raised again unless the node can go on
+            self._refused(entries, error)
             return
         if outcomes is not None:
             self._steps = None
@@ -239,6 +245,17 @@ class Applier:
         if self._queue and not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._resume)
+
+    def _refused(self, entries: Sequence[Entry], error: Exception) -> None:
+        if isinstance(error, WriteStalledError):
+            self._try_later(max(STALL_RETRY_S, entry_bytes(entries) / STALL_RETRY_BYTES_PER_S))
+        elif isinstance(error, OutOfSpaceError):
+            # Nothing is lost: what the store could not flush it keeps, and the log holds this group and all before it.
+            self._write_refused = True
+            self._look_at_space()
+            self._try_later(SPACE_RETRY_S)
+        else:
+            self._give_up(error)
 
     def _try_later(self, pause_s: float) -> None:
         """The store took nothing of the group at the head."""
@@ -264,7 +281,7 @@ class Applier:
 
     def flush_now(self) -> bool:
         """Begin to make everything applied so far durable; False if that cannot be now, or is under way already."""
-        if self._flushing or self._paused or self._halted:
+        if self._flushing or self._paused or self._halted or self._is_stuck:
             return False
         self._flushing = True
         self._last_flush = self._clock()
@@ -289,6 +306,11 @@ class Applier:
         self._flushing = False
         self._flush_refused = True
         self._look_at_space()
+
+    def flush_failed(self, error: BaseException) -> None:
+        """The flush under way has failed for good; raises the error unless the node survives it."""
+        self._flushing = False
+        self._give_up(error)
 
     def _flushed(self, reached: Index) -> None:
         self._flushing = self._flush_refused = False

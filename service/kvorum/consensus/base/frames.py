@@ -86,6 +86,8 @@ _DOUBTED: Final = 8
 _BACKLOG: Final = 16
 _TELLS_VITALS: Final = 128
 _SICKNESSES: Final = (None, *Sickness.ALL)
+_DAMAGED: Final = 8
+"""A flag of VITALS. Releases up to 0.9.0 refuse an unknown sickness, so the frame names `store` beside this flag."""
 
 GAP: Final = 1
 """Forward reply: an earlier position is missing; send everything undecided again from ``position``."""
@@ -298,7 +300,10 @@ def encode_vitals(stamp: float, vitals: Vitals) -> list[bytes]:
     flags = vitals.ails | vitals.aside << 1 | vitals.can_lead << 2
     leader = -1 if vitals.leader is None else vitals.leader
     waits_us = [min(int(vitals.waits.get(reason, 0) * 1e6), 2**32 - 1) for reason in Sickness.ALL]
-    return [_VITALS.pack(VERSION, stamp, _SICKNESSES.index(vitals.sickness), flags, leader, *waits_us)]
+    sickness = vitals.sickness
+    if sickness == Sickness.DAMAGED:
+        sickness, flags = Sickness.STORE, flags | _DAMAGED
+    return [_VITALS.pack(VERSION, stamp, _SICKNESSES.index(sickness), flags, leader, *waits_us)]
 
 
 def decode_vitals(payload: bytes) -> tuple[float, Vitals]:
@@ -306,7 +311,7 @@ def decode_vitals(payload: bytes) -> tuple[float, Vitals]:
     _check_version(payload)
     try:
         _, stamp, number, flags, leader, *waits_us = _VITALS.unpack_from(payload)
-        sickness = _SICKNESSES[number]
+        sickness = Sickness.DAMAGED if flags & _DAMAGED else _SICKNESSES[number]
     except (struct.error, IndexError) as error:
         msg = f"vitals frame does not parse: {error}"
         raise RemoteError(msg) from error

@@ -70,7 +70,7 @@ class Standing:
         """False while there is a reason for silence."""
         self._silenced_by: set[str] = set()
         self.takes_requests = True
-        """False once this node stops or was removed."""
+        """False once this node stops, was removed, or is stuck."""
         self.stopping = False
         self.stops_soon = False
         """It still serves, and /readyz says already that it goes away."""
@@ -82,6 +82,12 @@ class Standing:
         self.fullness = Fullness.ROOMY
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
+        self.damage: str | None = None
+        """The damage that was found in this node's files, in words."""
+        self.is_stuck = False
+        """Damage keeps this node from applying entries. It still votes, and stores the log."""
+        self.spared_until = -inf
+        """Until when a damaged node is not ready, because the other nodes do without it."""
         self.advice = ""
         """What an operator has to do so that this node, which knows no leader, can take part; empty if unknown."""
         self.listens = False
@@ -121,6 +127,16 @@ class Standing:
         """This node goes away; what is under way may still end well."""
         self.stopping = True
         self.takes_requests = False
+
+    def get_stuck(self) -> None:
+        """The damaged store takes no more entries."""
+        self.is_stuck = True
+        self.takes_requests = False
+
+    def forget_damage(self) -> None:
+        """A snapshot has replaced the damaged store."""
+        self.damage, self.is_stuck = None, False
+        self.takes_requests = not (self.stopping or self.removed)
 
     def leave(self, members: Configuration) -> None:
         """These are the members, and this data directory is none: take no part ever again."""
@@ -268,9 +284,11 @@ class Standing:
     # --- what it answers when it cannot serve ---
 
     def gone(self) -> Refusal:
-        """What a node answers that stops, or that the cluster removed."""
+        """What a node answers that takes no requests."""
         if self.removed:
             return Refusal(ErrorCode.UNAVAILABLE, f"{self.exclusion}; use another node")
+        if self.is_stuck:
+            return Refusal(ErrorCode.UNAVAILABLE, "the data of this node is damaged; use another node")
         return Refusal(ErrorCode.UNAVAILABLE, "this node is shutting down; use another one")
 
     def unavailable(self, why: str) -> Refusal:

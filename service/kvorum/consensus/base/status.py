@@ -134,6 +134,7 @@ class Status:
         caught_up = machine is not None and (
             standing.may_serve if standing.is_leader else standing.leader is not None and self._caught_up()
         )
+        is_spared = standing.damage is not None and self._clock() < standing.spared_until
         return [
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
             ("leader", self._knows_live_leader() and self._reaches_leader()),
@@ -142,6 +143,7 @@ class Status:
             ("disk_space", standing.has_space),
             ("log_writable", standing.is_participating),
             ("serving", standing.takes_requests and not standing.stops_soon),
+            *([("undamaged", False)] if is_spared else []),
         ]
 
     def _caught_up(self) -> bool:

@@ -75,6 +75,8 @@ class Facts:
     """It led a moment ago, and cannot tell clients yet where to go."""
     caught_up: Sequence[NodeId] = ()
     """On a leader: the voters that hold what is committed, the longest log first."""
+    is_stuck: bool = False
+    """Damage keeps it from applying entries, so any other node serves better."""
 
 
 class Verdict(NamedTuple):
@@ -95,7 +97,7 @@ HEALTHY: Final = Verdict()
 def _swifter(facts: Facts, reason: str) -> list[NodeId]:
     """The peers without symptoms that wait much less than this node for one reason."""
     bound_s = facts.slow.get(reason, inf) / _RATIOS.get(reason, RATIO)
-    return [peer for peer, told in facts.peers.items() if not told.ails and told.waits[reason] < bound_s]
+    return [peer for peer, told in facts.peers.items() if not told.ails and told.waits.get(reason, 0) < bound_s]
 
 
 def _symptom(facts: Facts) -> str | None:
@@ -135,6 +137,8 @@ class Judge:
     def judge(self, now: float, facts: Facts) -> Verdict:
         """Call it a few times a second, and at once when this node has begun to lead."""
         self._note_office(now, facts)
+        if facts.failure == Sickness.DAMAGED:
+            return self._judge_damaged(now, facts)
         symptom = _symptom(facts)
         if symptom is not None:
             self._note_symptom(now, symptom)
@@ -150,6 +154,17 @@ class Judge:
             return Verdict(self._sickness, ails, self._is_aside, defers=defers)
         is_due = ails and len(healthy) >= facts.quorum and now >= max(self._transfer_from, self._leads_on_until)
         return Verdict(self._sickness, ails, heir=self._transfer(now, _heirs(facts, healthy)) if is_due else None)
+
+    def _judge_damaged(self, now: float, facts: Facts) -> Verdict:
+        """One healthy peer is enough to hand over to: only an undamaged leader can fill an empty volume."""
+        healthy = _swifter(facts, Sickness.DAMAGED)
+        better = list(facts.peers) if facts.is_stuck else healthy
+        if facts.leads:
+            heir = self._transfer(now, _heirs(facts, better)) if now >= self._transfer_from else None
+            return Verdict(Sickness.DAMAGED, ails=True, heir=heir)
+        self._attempts, self._transfer_from = 0, -inf
+        is_spared = facts.is_stuck or len(healthy) >= facts.quorum
+        return Verdict(Sickness.DAMAGED, ails=True, aside=is_spared and not facts.awaits_heir, defers=bool(better))
 
     def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
         """Whether a majority is better off than this node. Once it is aside, a peer's slow moment changes nothing."""

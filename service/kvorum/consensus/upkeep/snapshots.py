@@ -132,6 +132,8 @@ class Snapshots:
         self.installed_total = 0
         self.failed_total = 0
         self.resumed_total = 0
+        self.is_damage: Callable[[BaseException], bool] = lambda _: False
+        """Told of each error of the store while a snapshot is read."""
 
     # --- sending ---
 
@@ -194,7 +196,7 @@ class Snapshots:
         self._streams.add(me)
         began = self._clock()
         try:
-            while (chunk := await self._scheduler.next_of(chunks, _END)) != _END:
+            while (chunk := await self._next_chunk(chunks)) != _END:
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk
@@ -214,6 +216,15 @@ class Snapshots:
                 outgoing.idle_since = self._clock()
                 if peer in self._offers:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
+
+    async def _next_chunk(self, chunks: Iterator[bytes | None]) -> bytes | None:
+        try:
+            return await self._scheduler.next_of(chunks, _END)
+        except StorageFailedError as error:
+            if not self.is_damage(error):
+                raise
+            msg = f"the data of node {self._standing.node_id} is damaged"
+            raise RemoteError(msg) from error
 
     def _find(self, peer: NodeId, request: dict[str, Any]) -> tuple[_Outgoing, Iterator[bytes | None]]:
         known = self._outgoing.get(peer)
@@ -251,7 +262,7 @@ class Snapshots:
         self._saves += 1
         try:
             chunks = Export(self._executor.view(), self.manifest()).chunks()
-            while (chunk := await self._scheduler.next_of(chunks, _END)) != _END:
+            while (chunk := await self._next_chunk(chunks)) != _END:
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk

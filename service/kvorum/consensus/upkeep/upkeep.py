@@ -103,9 +103,22 @@ class Upkeep:
         self.scale = 1.0
         """Below 1 on a small volume, where the store's levels are smaller by this factor."""
         self.sweeps_total = 0
+        self.is_damage: Callable[[BaseException], bool] = lambda _: False
+        """Told of each error of the store."""
+        self._broken_sweeper: object = None
 
     def tick(self, now: float) -> None:
-        """Do what is due; called often."""
+        """Do what is due; called often. Damage ends a store's upkeep, because a compaction would stop all writes."""
+        if self._state.sweeper is self._broken_sweeper:
+            return
+        try:
+            self._work(now)
+        except Exception as error:
+            if not self.is_damage(error):
+                raise
+            self._broken_sweeper, self.working, self.pause_s_per_byte = self._state.sweeper, False, 0.0
+
+    def _work(self, now: float) -> None:
         sweeper = self._state.sweeper
         if now >= self._next_look or self._asked:
             self._next_look = now + LOOK_S
@@ -124,6 +137,8 @@ class Upkeep:
     def finish(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
         state, end = self._state, self._clock() + seconds
+        if state.sweeper is self._broken_sweeper:
+            return
         while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
             pass
         self._start_if_due()

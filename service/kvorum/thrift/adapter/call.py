@@ -11,6 +11,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from kvorum.core._damage import damage_behind
 from kvorum.core.codec import identified
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
 from kvorum.thrift.adapter.permissions import ForEverybody
@@ -22,7 +23,7 @@ from kvorum.thrift.adapter.validation import (
     refuse_missing,
 )
 from kvorum.thrift.protocol.codec import Request, encode_reply, encode_unknown_method
-from kvorum.thrift.rules import CLIENT_GONE, DEFECT
+from kvorum.thrift.rules import CLIENT_GONE, DAMAGED, DEFECT
 
 if TYPE_CHECKING:
     from typing import Protocol
@@ -222,7 +223,7 @@ class Call(ABC):
             self.fail(problem.refusal)
         else:
             self.connection.edge.on_defect(self.method.name, problem)
-            self.fail(DEFECT)
+            self.fail(DAMAGED if damage_behind(problem) else DEFECT)
 
     def forbid(self, rights: Rights, refusal: Refusal) -> None:
         """Answer that the client may not do this."""

@@ -11,13 +11,14 @@ import math
 from operator import methodcaller
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
+from kvorum.core._damage import damage_behind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.statemachine.reads.feed import Commits
 from kvorum.statemachine.rows.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 from kvorum.thrift.adapter.selections import Selections
 from kvorum.thrift.budget import LOG_INTERVAL_S, Budget
 from kvorum.thrift.protocol.replies import encode_event
-from kvorum.thrift.rules import DEFECT
+from kvorum.thrift.rules import DAMAGED, DEFECT
 
 if TYPE_CHECKING:
     import asyncio
@@ -288,7 +289,7 @@ class Watchers:
                 return
         except Exception as defect:  # noqa: BLE001 - it must not reach those who apply, nor leave the watchers waiting
             self._on_defect("watch", defect)
-            self._begin(self._end(DEFECT))
+            self._begin(self._end(DAMAGED if damage_behind(defect) else DEFECT))
             return
         self.used_s = 0.0
         self._go_on()

@@ -25,7 +25,19 @@ def facts(*peers, slow=DISK, quorum=2, **more):
     return Facts(quorum, told, slow, **{"caught_up": list(told)} | more)
 
 
+DAMAGED = peer("damaged", ails=True)
+
+
+def damaged(*peers, **more):
+    return facts(*peers, slow={}, failure="damaged", **more)
+
+
 CASES = {
+    "damaged beside a healthy majority": (damaged(WELL, WELL), "damaged", True, 1),
+    "two damaged nodes": (damaged(DAMAGED, WELL), "damaged", False, 2),
+    "damaged, and a peer is down": (damaged(WELL), "damaged", False, 1),
+    "all damaged": (damaged(DAMAGED, DAMAGED), "damaged", False, None),
+    "stuck beside a damaged peer": (damaged(DAMAGED, is_stuck=True), "damaged", True, 1),
     "healthy": (facts(WELL, WELL, slow={}), None, False, None),
     "one slow disk": (facts(WELL, WELL), "disk", True, 1),
     "slow everywhere": (facts(SLOW, SLOW), None, False, None),

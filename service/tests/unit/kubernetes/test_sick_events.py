@@ -49,6 +49,13 @@ async def test_follower_reports_itself_and_no_other_node():
     assert recovered == ("Normal", "node 2 (pod kv-2) is healthy again.")
 
 
+async def test_event_of_a_damaged_node_has_the_commands_that_replace_its_volume():
+    node = Reporter()
+    assert await node.sees({1: {"sickness": "damaged", "aside": True}}) == ["NodeDamaged"]
+    delete = f"kubectl -n {POD.namespace} delete"
+    assert f"{delete} pvc data-kv-1 --wait=false && {delete} pod kv-1" in node.sent[0]["message"]
+
+
 async def test_leader_reports_a_peer_and_its_recovery_even_as_a_follower():
     """The peer may not reach the API server, and the next leader may never have seen it sick."""
     node = Reporter()

@@ -16,7 +16,7 @@ class FakeConsensus:
     is_leader = False
     may_serve = False
     has_peers = True
-    only_reads = False
+    only_reads = is_stuck = False
     applied_index = 10
     age = 0.0
     hint: tuple[int, str] | None = (1, "n1:9090")

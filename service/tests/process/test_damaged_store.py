@@ -1,0 +1,127 @@
+"""A bit flips in a table file of a running node."""
+
+import asyncio
+import shutil
+
+import pytest
+
+from kvorum_client import KvorumClient
+from tests.support.damage import fill, flip_value, is_damaged, key_of, value_of
+from tests.support.harness import ask, kvorum, save, says, write
+from tests.support.waiting import eventually
+from tests.support.wire import get
+
+
+async def command(name, node):
+    return await asyncio.to_thread(kvorum, name, "--endpoints", node.endpoint)
+
+
+async def steps_aside(node):
+    await eventually(lambda: "[-]undamaged" in node.http("/readyz")[1], "the node is not ready")
+    await eventually(lambda: (page := node.page())["members"][page["node_id"]]["aside"], "the node stands aside")
+
+
+async def overwrite(cluster, number):
+    """Every node must read the old value to apply this."""
+    async with KvorumClient(cluster.endpoints) as client:
+
+        async def add(transaction):
+            transaction.add(key_of(number), 1)
+
+        await client.run(add, timeout_s=60)
+
+
+async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emptied(make_cluster, tmp_path):
+    cluster = make_cluster(patient=False)
+    await cluster.serve()
+    await fill(cluster)
+    damaged, healthy, _ = cluster.nodes
+    flip_value(cluster.data_directory(0), 550)
+
+    await save(tmp_path / "backup", "--endpoints", ",".join(cluster.endpoints))
+    await steps_aside(damaged)
+    assert damaged.http("/snapshot")[0] == 503
+    damaged.kill()
+    damaged.start()
+    await steps_aside(damaged)
+
+    status, check = await command("status", healthy), await command("check", healthy)
+    assert "node 0 says that its store is damaged: Corruption" in status.stdout
+    assert "move its data directory away" in status.stdout
+    assert (check.returncode, "FAILED: its data is damaged" in check.stdout) == (1, True), check
+    assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
+
+    assert damaged.stop() == 0
+    shutil.rmtree(cluster.data_directory(0))
+    await cluster.serve()
+    await cluster.same_state()
+    assert not is_damaged(damaged)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+async def test_two_nodes_that_cannot_apply_still_vote_and_are_replaced_in_turn(make_cluster, algorithm):
+    cluster = make_cluster(settings=f'[consensus]\nalgorithm = "{algorithm}"', patient=False)
+    leader = await cluster.serve()
+    await fill(cluster)
+    follower, healthy = await cluster.followers()
+    directories = {node: cluster.data_directory(cluster.nodes.index(node)) for node in (leader, follower)}
+    for directory in directories.values():
+        flip_value(directory, 550)
+
+    await overwrite(cluster, 550)
+
+    for node in directories:
+        await steps_aside(node)
+        assert (await node.call(get(key_of(1), consistency="local"))).code == "UNAVAILABLE"
+    follower.kill()
+    follower.start()
+    await says(follower, "takes no more writes")
+    written = await write(healthy, 50)
+    for node, directory in directories.items():
+        assert "defect" not in node.text
+        assert node.stop() == 0
+        shutil.rmtree(directory)
+        node.start()
+        await eventually(node.ready, "the emptied node is ready")
+    await cluster.is_one(written)
+
+
+@pytest.mark.extended
+async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_mark_away(make_cluster):
+    cluster = make_cluster(patient=False)
+    await cluster.serve()
+    await fill(cluster)
+    damaged, *others = cluster.nodes
+    flip_value(cluster.data_directory(0), 550)
+
+    assert (await damaged.call(get(key_of(550)))).code == "INTERNAL"
+    await steps_aside(damaged)
+    assert "defect" not in damaged.text
+    others[0].stop()
+    await eventually(damaged.ready, "the damaged node is ready")
+    assert (await damaged.call(get(key_of(1)))).value == value_of(1)
+
+    others[0].start()
+    damaged.stop()
+    await write(await cluster.ready(), 20)
+    await cluster.same_state()
+    for node in others:
+        await ask(node, "log/compact")
+    damaged.start()
+    await eventually(lambda: not is_damaged(damaged) and damaged.ready(), "the store is replaced")
+    assert not list(cluster.data_directory(0).glob("state*/DAMAGED"))
+
+
+@pytest.mark.extended
+async def test_sweep_that_meets_damage_ends_no_node(make_cluster):
+    cluster = make_cluster(nodes=1, settings="[http]\nenabled = true\n[mvcc]\nretention_seconds = 1").alone()
+    node = await cluster.serve()
+    await fill(cluster)
+    flip_value(cluster.data_directory(0), 550)
+
+    with pytest.raises(OSError, match="50"):
+        await ask(node, "reclaim", timeout_s=2)
+
+    await eventually(lambda: is_damaged(node), "the node is marked")
+    await write(node, 5)
