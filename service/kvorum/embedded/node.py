@@ -300,6 +300,10 @@ class EmbeddedNode:
         """The program makes a call: go along with its clock, if a test has patched that."""
         self._travel.follow()
 
+    def note_write(self) -> None:
+        """A write has ended while the program's clock may be patched."""
+        self._travel.note_write()
+
     def read(self, key: bytes) -> bytes | None:
         """
         Newest value of a key of the default family, in the calling thread.

@@ -249,6 +249,11 @@ class SharedNode:
         if self._node is not None:
             self._node.follow_clock()
 
+    def note_write(self) -> None:
+        """See `EmbeddedNode.note_write`."""
+        if self._node is not None:
+            self._node.note_write()
+
     def read(self, key: bytes) -> bytes | None:
         """See `EmbeddedNode.read`; that works only in the owner's process."""
         if self._node is None or self._process != os.getpid():

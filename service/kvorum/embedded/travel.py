@@ -15,6 +15,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 SECOND: Final = 10**9
+_READING_ERROR: Final = SECOND // 1000
+"""The patched clock and the machine's are read one after the other, and patches round their dates."""
 
 
 class _Stay(NamedTuple):
@@ -45,6 +47,8 @@ class Travel:
         """None while the program reads the machine's clock."""
         self._has_ttls: Callable[[], bool] = lambda: True
         """Whether any key has a TTL. Before the log is replayed, any may."""
+        self._written_at = 0
+        """The machine's clock at the end of the latest write under a patch."""
 
     def now_ms(self) -> int:
         """The node's date, since 1970."""
@@ -69,6 +73,17 @@ class Travel:
             if self._stay is last:  # else another thread has counted this move
                 self._stay = stay
 
+    def note_write(self) -> None:
+        """A write of the program has ended. The patched clock is not read, because that could use up a tick."""
+        self._written_at = machine_ns()
+
+    def _counted(self, last: _Stay, moved: int, now: int) -> int:
+        """How much of a move forward has already passed in real time, for every key."""
+        passed = now - last.seen_at
+        if abs(moved - passed) < _READING_ERROR:  # the patched clock runs by itself
+            return passed
+        return min(passed, now - self._written_at)  # a TTL may have begun only at the end of a slow write
+
     def _move(self, last: _Stay, seen: int, now: int) -> _Stay:
         ahead = last.ahead
         if seen < last.earliest and self._has_ttls():
@@ -77,5 +92,5 @@ class Travel:
         while last.left is not None and seen >= last.left.earliest:
             last = last.left if _is_return(last, last.left, seen, now) else last._replace(left=last.left.left)
         moved = seen - last.seen
-        ahead += moved if moved < 0 else max(0, moved - (now - last.seen_at))  # real time has counted already
+        ahead += moved if moved < 0 else max(0, moved - self._counted(last, moved, now))
         return _Stay(ahead, seen, now, min(last.earliest, seen), last.left)

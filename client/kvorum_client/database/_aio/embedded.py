@@ -17,6 +17,8 @@ from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._connections.tokens import Token
 from kvorum_client.database._aio.owned import OwnedClient
 from kvorum_client.errors import DatabaseFailedError, DatabaseInUseError, KvorumError
+from kvorum_idl._clock import may_be_patched
+from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -51,6 +53,10 @@ class EmbeddedNode(Protocol):
 
     def follow_clock(self) -> None:
         """Go along with the program's clock, if a test has patched that."""
+        ...
+
+    def note_write(self) -> None:
+        """A write has ended while the program's clock may be patched."""
         ...
 
     def read(self, key: bytes) -> bytes | None:
@@ -162,7 +168,15 @@ class _StoreCaller(DirectCaller):
         names_version = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
         if names_version and not fields.get("column_family") and self._observer is None:
             return self._read(name, fields, options)
+        if self._methods[name][1] is CallKind.WRITE and may_be_patched():
+            return self._write_under_patch(name, fields, options)
         return super().call(name, fields, **options)
+
+    async def _write_under_patch(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
+        try:
+            return await super().call(name, fields, **options)
+        finally:
+            self._node.note_write()
 
     async def _read(self, name: str, fields: dict[str, Any], options: dict[str, Any]) -> Any:
         if here.host is None:

@@ -14,6 +14,7 @@ import pytest
 import time_machine
 
 import kvorum
+from kvorum.embedded import travel
 from kvorum_client.recipes import jobs
 from kvorum_idl import _clock
 
@@ -166,6 +167,47 @@ def test_a_ttl_follows_the_clock(db, at, when, has_older_key):
         db.set("k", 1, ttl=HOUR)
         move(HOUR + 1)
         assert db.increment("k") == 1
+
+
+@contextlib.contextmanager
+def slow_calls(monkeypatch, seconds):
+    """The machine's clock moves on between each call's look at the patched clock and its request."""
+    follow = travel.Travel.follow
+
+    def follow_and_stall(self):
+        follow(self)
+        earlier = travel.machine_ns
+        monkeypatch.setattr(travel, "machine_ns", lambda: earlier() + seconds * travel.SECOND)
+
+    with mock.patch.object(travel.Travel, "follow", follow_and_stall):
+        yield
+
+
+@pytest.mark.parametrize("ttl", [60, HOUR])
+@pytest.mark.parametrize("in_transaction", [False, True])
+def test_a_move_counts_whole_after_a_slow_write(db, monkeypatch, ttl, in_transaction):
+    """Also a move that is shorter than the write."""
+    with travelled(PAST) as move:
+        with slow_calls(monkeypatch, 600):
+            if in_transaction:
+                db.run(lambda tr: tr.set("k", 1, ttl=ttl))
+            else:
+                db.set("k", 1, ttl=ttl)
+        move(ttl + 1)
+        assert db.get("k") is None
+
+
+def test_a_slow_write_counts_once_under_a_clock_that_runs(monkeypatch):
+    """Otherwise a program that writes much would see its keys end early."""
+    machine_s = 2 * HOUR
+    monkeypatch.setattr(travel, "machine_ns", lambda: machine_s * travel.SECOND)
+    monkeypatch.setattr(travel, "wall_ns", lambda: (machine_s + HOUR) * travel.SECOND)
+    date = travel.Travel()
+    date.follow()
+    machine_s += 600
+    date.note_write()
+    date.follow()
+    assert date.now_ms() == (machine_s + HOUR) * 1000
 
 
 def test_a_key_outlives_a_visit_to_the_past(db, at):
