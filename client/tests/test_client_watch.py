@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import gc
 import math
 
 import pytest
@@ -21,6 +20,7 @@ from kvorum_client import (
     WatchRange,
     watch,
 )
+from tests.support.garbage import collect_garbage
 from tests.support.waiting import eventually
 
 
@@ -203,7 +203,7 @@ async def test_timeouts_in_an_outage_keep_the_pauses_between_attempts(nodes, cha
         changes.more.set()
         await time_out(watched, 1, 1)
         del watched
-        gc.collect()
+        collect_garbage()
         await asyncio.sleep(0.1)
         before = asked(nodes)
         await asyncio.sleep(3)
@@ -355,7 +355,7 @@ async def test_iteration_that_is_left_gives_its_connection_back(nodes, changes) 
         changes.write(b"a")
         async for _ in client.watch(from_version=0):
             break
-        gc.collect()
+        collect_garbage()
         pool = client._caller.nodes.pools[nodes[0].endpoint]
         while pool._private:
             await asyncio.sleep(0.01)
@@ -384,6 +384,6 @@ def test_watch_made_without_a_loop_raises_only_once(monkeypatch) -> None:
     monkeypatch.setattr("sys.unraisablehook", unraisable.append)
     with pytest.raises(RuntimeError, match="no running event loop"):
         watch.Watch(None, [], None)
-    gc.collect()
+    collect_garbage()
 
     assert not [each for each in unraisable if each.object is watch.Watch.__del__]

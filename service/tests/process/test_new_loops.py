@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import gc
 import subprocess
 import sys
 
@@ -11,6 +10,7 @@ import uvloop
 
 import kvorum
 from tests.support.certificates import Authority
+from tests.support.garbage import collect_garbage
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import PATIENCE_S
 
@@ -69,7 +69,7 @@ def test_database_works_on_one_loop_after_another(url, run):
     run(db.close())
     with pytest.raises(kvorum.ClientClosedError):
         run(db.set("late", 1))
-    gc.collect()
+    collect_garbage()
 
 
 def test_write_that_its_loop_has_cut_off_is_fenced_on_the_next(url):
@@ -115,7 +115,7 @@ def test_generator_releases_its_lock_while_the_loop_ends():
     holder = hold()
     asyncio.run(begin())
     asyncio.run(take())
-    gc.collect()
+    collect_garbage()
 
 
 def test_loop_that_is_still_open_keeps_its_database():

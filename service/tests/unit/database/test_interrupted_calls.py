@@ -21,6 +21,7 @@ import kvorum
 from kvorum_client._connections import line
 from kvorum_client.backends.cache import Cache
 from kvorum_client.database._blocking.loop_thread import loop_thread
+from tests.support.garbage import manual_collections
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
@@ -283,8 +284,9 @@ def collected_on(loop, finalize):
         del garbage
         gc.collect(0)
 
-    loop.call_soon_threadsafe(collect)
-    return done.result(60)
+    with manual_collections():
+        loop.call_soon_threadsafe(collect)
+        return done.result(60)
 
 
 def test_finalizer_in_the_thread_of_the_client_makes_its_calls(db):

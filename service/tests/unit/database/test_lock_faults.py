@@ -9,6 +9,7 @@ import gc
 import pytest
 
 import kvorum
+from tests.support.garbage import manual_collections
 from tests.unit.database.simulation import simulated
 
 
@@ -18,10 +19,11 @@ async def awaited(tr, lock):
 
 
 async def not_awaited(tr, lock):
-    cycle = [lock.confirm(tr)]
-    cycle.append(cycle)
-    del cycle
-    gc.collect(0)  # Python must not warn of it either
+    with manual_collections():
+        cycle = [lock.confirm(tr)]
+        cycle.append(cycle)
+        del cycle
+        gc.collect(0)  # Python must not warn of it either
     tr.set("k", 1)
 
 

@@ -7,20 +7,21 @@ import gc
 import pytest
 
 from kvorum.observe.pauses import CollectorPauses
+from tests.support.garbage import collect_garbage
 
 
 @pytest.mark.slow
 def test_pauses_count_each_collection_while_watched() -> None:
     """Collections are timed between the beginning and the end of the watch only."""
     pauses = CollectorPauses()
-    gc.collect()
+    collect_garbage()
     assert pauses.histogram.count == 0
 
     pauses.watch()
-    gc.collect()
+    collect_garbage()
     pauses.leave()
     seen = pauses.histogram.count
-    gc.collect()
+    collect_garbage()
 
     assert seen >= 1
     assert pauses.histogram.count == seen

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import os
 import socket
 import ssl
@@ -14,6 +13,7 @@ import pytest
 import uvloop
 
 from kvorum.peers.dialling import dial
+from tests.support.garbage import collect_garbage
 
 NO_NAME = "no such host"
 """The resolver refuses it without asking anybody."""
@@ -45,7 +45,7 @@ def test_dial_given_up_before_the_resolver_failed_leaves_nothing():
             # Lookups leave the pool of threads about in order: this one's end says that the others have ended.
             with pytest.raises(socket.gaierror):
                 await dial(loop, asyncio.Protocol, NO_NAME, 1)
-            gc.collect()
+            collect_garbage()
 
     assert on_uvloop(work) == []
 
@@ -79,7 +79,7 @@ def test_connection_reset_before_its_first_write_is_closed_once(run, encrypted):
     """A dying peer's kernel still accepts. A second close would hit whatever has the descriptor's number by then."""
 
     async def work():
-        gc.collect()
+        collect_garbage()
         before = open_sockets()
         listening = socket.create_server(("127.0.0.1", 0))
 
@@ -100,7 +100,7 @@ def test_connection_reset_before_its_first_write_is_closed_once(run, encrypted):
         with contextlib.ExitStack() as stack:
             others = [stack.enter_context(socket.socket()) for _ in range(4)]
             del dialling
-            gc.collect()
+            collect_garbage()
             assert all(os.fstat(other.fileno()) for other in others)
 
     run(work())

@@ -9,6 +9,7 @@ import pytest
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import APPLIED, KeyRange
 from kvorum.statemachine.commits.group import ApplyGroup
+from tests.support.garbage import collect_garbage
 
 SAME_GROUP = [False, True]
 """Whether the commit shares its group with the writes before it: the overlay must say what the store would."""
@@ -195,7 +196,7 @@ def test_range_over_a_large_group_is_checked_in_slices(store):
 def test_an_applied_transaction_does_not_wait_for_the_garbage_collector(store):
     """Its group holds all its entries, which can be megabytes."""
     store.group(store.set(b"k", b"1"), store.set(b"j", b"1"))
-    gc.collect()
+    collect_garbage()
     gc.disable()
     try:
         store.one(store.commit(1, store.set(b"z", b"1"), keys=[b"k"]))

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import random
 import subprocess
 import sys
@@ -17,6 +16,7 @@ from kvorum_client._connections import watching
 from kvorum_client._connections.pool import NodePool
 from kvorum_client.tasks._api import waiters
 from kvorum_client.toolkit import WATCH_WAIT_S
+from tests.support.garbage import collect_garbage
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -90,7 +90,7 @@ async def test_waiting_keeps_no_closed_database_alive(monkeypatch):
     client = weakref.ref(db.client)
     del db, job
     await asyncio.sleep(0.01)  # timers run in their order
-    gc.collect()
+    collect_garbage()
     assert client() is None
 
 

@@ -17,6 +17,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
 from kvorum.thrift.adapter.shared_watches import GATHERERS_MAX
 from kvorum.thrift.budget import Budget
+from tests.support.garbage import collect_garbage
 
 ELSEWHERE = Refusal(ErrorCode.UNAVAILABLE, "use another node")
 
@@ -181,13 +182,13 @@ async def test_ended_watches_leave_few_ranges_and_no_garbage(edge, line, ask):
         ask(number, b"%04d" % number)
         await asyncio.sleep(0)
     await line.replies()
-    while gc.collect():  # the finalizers of earlier tests' garbage can release more
+    while collect_garbage():  # the finalizers of earlier tests' garbage can release more
         pass
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         line.connection.connection_lost(None)
         await line.replies()
-        gc.collect()
+        collect_garbage()
         garbage = Counter(type(each) for each in gc.garbage if type(each).__module__.startswith("kvorum."))
     finally:
         gc.set_debug(0)

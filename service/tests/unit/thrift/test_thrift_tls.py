@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import select
 import socket
 import ssl
@@ -22,6 +21,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from kvorum.core.errors import ErrorCode
 from kvorum.security.certificates import Certificate, Credentials, Files
 from kvorum.security.handshakes import Handshakes
+from tests.support.garbage import collect_garbage
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, ping, set_key
 
@@ -211,7 +211,7 @@ def test_strange_names_in_a_clients_certificate_harm_nobody(serve, authority: tr
             (connection,) = server._connections
             assert connection.secured.certificate == Certificate("odd", (("DNS", "app.odd"),))
             assert connection.secured.certificate.covers("app.odd")
-        gc.collect()
+        collect_garbage()
         await asyncio.sleep(0)
         assert defects == []
         assert server.tls.counts == {"ok": 1, "failed": 1, "refused": 0}

@@ -14,6 +14,7 @@ from kvorum.statemachine.rows.changes import put_changes
 from kvorum.statemachine.rows.layout import KIND_EXPIRED, change_record, clear_record
 from kvorum.thrift.adapter import watch
 from kvorum.thrift.adapter.watchers import JOINED_GROUPS
+from tests.support.garbage import collect_garbage
 
 WatchRange = kvorum_idl.load().WatchRange
 EVERYTHING = [WatchRange()]
@@ -386,7 +387,7 @@ async def test_answered_watch_leaves_nothing_to_the_garbage_collector(edge, wire
     for number in range(10):
         put(edge, b"%d" % number, bytes(100_000))
     edge.server.edge.backlog.budget.used = edge.server.edge.backlog.budget.bytes_max
-    gc.collect()
+    collect_garbage()
     of_other_tests = [call for call in gc.get_objects() if isinstance(call, watch.WatchCall)]
     gc.disable()
     try:
