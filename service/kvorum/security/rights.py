@@ -174,7 +174,7 @@ class Rights:
     def _refusal(self, right: str, family: bytes | None = None) -> Refusal:
         if self._blocked is not None:
             return self._blocked
-        where = "" if right == Right.ADMIN else " SUBSPACE. For raw keys, write --prefix PREFIX in place of SUBSPACE"
+        where = "" if right == Right.ADMIN else " SUBSPACE (for raw keys, write --prefix PREFIX in place of SUBSPACE)"
         what = "this is for administrators" if right == Right.ADMIN else f"this needs the right to {right}"
         if family is not None:
             name = (family or DEFAULT_FAMILY_NAME).decode(errors="replace")

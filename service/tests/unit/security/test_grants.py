@@ -73,7 +73,7 @@ def test_refusal_names_the_right_and_the_command() -> None:
     assert isinstance(refusal, Refusal)
     assert refusal.code == ErrorCode.PERMISSION_DENIED
     assert "kvorum grant ana write" in refusal.text
-    assert "For raw keys, write --prefix" in refusal.text
+    assert "for raw keys, write --prefix" in refusal.text
     assert "secret" not in refusal.text
     stranger = Rights(ANONYMOUS, []).admin()
     assert (stranger.code, "kvorum user add" in stranger.text) == (ErrorCode.UNAUTHENTICATED, True)
