@@ -37,22 +37,28 @@ def db(url):
         yield shared_database(url)
 
 
-def test_a_counter_keeps_its_timeout(db):
-    """``add(k, 0, 2)`` and then ``incr(k)`` or ``aincr(k)`` is gone after 2 s, and half a second is not rounded."""
-    half = KvorumCache(caches.settings["default"]["LOCATION"], {"TIMEOUT": 0.5})
-    assert half.get_backend_timeout() == pytest.approx(time.time() + 0.5, abs=0.4)
-    assert cache.add("hits", 0, 2)
+def test_a_counter_keeps_its_timeout(db, monkeypatch):
+    """``add(k, 0, 3600)`` and then ``incr(k)`` or ``aincr(k)`` is gone after an hour, also from the store."""
+    assert cache.add("hits", 0, 3600)
     added = time.time()
     assert (cache.incr("hits"), asyncio.run(cache.aincr("hits"))) == (1, 2)
+    (key,) = db.keys(("django-cache", "value"))
+    assert db.ttl(key) == pytest.approx(3600, abs=300)
+    monkeypatch.setattr(time, "time", lambda: added + 3600)
+    assert cache.get("hits") is None
+    with pytest.raises(ValueError, match="not found"):
+        cache.incr("hits")
+
+
+def test_half_a_second_is_not_rounded(db):
+    """The entry then leaves the store by itself."""
+    half = KvorumCache(caches.settings["default"]["LOCATION"], {"TIMEOUT": 0.5})
+    assert time.time() + 0.5 <= half.get_backend_timeout() <= time.time() + 0.5
     before = time.time()
     cache.set("half", "here", 0.5)
     assert cache.get("half") == "here" or time.time() > before + 0.5
     time.sleep(0.5)
     assert cache.get("half") is None
-    time.sleep(max(0, added + 2 - time.time()))
-    assert cache.get("hits") is None
-    with pytest.raises(ValueError, match="not found"):
-        cache.incr("hits")
     while db.count(("django-cache", "value")):
         time.sleep(0.05)
 

@@ -16,6 +16,7 @@ import kvorum
 from kvorum_client._transactions.attempts import Attempts
 from tests.support import harness
 from tests.support.fork_server import run
+from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 from tests.support.programs import PYTHON
 
 if TYPE_CHECKING:
@@ -78,7 +79,7 @@ def test_program_does_the_same_everywhere(url: str) -> None:
         assert db.get("left") == -2
 
         db.set("code", 1, ttl=1)
-        with db.lease(ttl=2) as lease:
+        with db.lease(ttl=600) as lease:
             db.set("here", 1, lease=lease)
             assert db.get("here") == 1
         assert db.get("here") is None

@@ -120,6 +120,8 @@ STARTED = """
 started() { until [ $(cat output* *.log | grep -c '"event": "started"') -ge $1 ]; do sleep 0.1; done; }
 """
 """A person is slower than any node; a busy machine is not."""
+PATIENT = "export KVORUM_CLUSTER__STEP_ASIDE=false KVORUM_CONSENSUS__ELECTION_TIMEOUT_MS=4000"
+"""Less than other tests' clusters get, because `member replace` waits for one election timeout."""
 COMMANDS_MIN = 20
 """The pages have at least so many commands: a change of their form must not empty the test."""
 
@@ -150,6 +152,7 @@ def test_readme_and_the_pages_for_operators_work(reader):
     steps = [
         Block(INDENTED, f"{STARTED}\nexport KVORUM_ENDPOINTS=localhost:9090"),  # the default, with its other port
         *on_this_machine("../README.md"),
+        Block(INDENTED, PATIENT),
         *programs_of_the_readme("file:./again"),
         *on_this_machine("operations/operate.md"),  # starts the three nodes
         *programs_of_the_readme("kvorum://localhost:9090,localhost:9091,localhost:9092/again"),

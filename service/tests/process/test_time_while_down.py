@@ -12,11 +12,12 @@ from tests.support.fork_server import run
 
 DIES_WITH_LOCK = """
 import kvorum, os, sys
-with kvorum.connect(sys.argv[1]) as db, db.lock("job", ttl=1), db.lease(ttl=3600) as lease:
+with kvorum.connect(sys.argv[1]) as db, db.lease(ttl=3600) as lease:
     db.set("leased", 1, lease=lease)
     db.set("short", 1, ttl=1)
     db.set("long", 1, ttl=3600)
-    os.kill(os.getpid(), 9)
+    with db.lock("job", ttl=1):
+        os.kill(os.getpid(), 9)
 """
 
 

@@ -207,7 +207,7 @@ async def test_watcher_can_keep_a_copy_through_clears_and_expiries(make_cluster:
                     copy.pop(event.key, None)
                 else:
                     copy[event.key] = event.value
-                if event.expired:
+                if b"w/last" in copy and b"w/short" not in copy:
                     break
         there = {pair.key: pair.value for pair in await client.get_range(b"w/", b"w0")}
 

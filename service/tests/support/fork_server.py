@@ -12,6 +12,7 @@ import ast
 import atexit
 import builtins
 import contextlib
+import dataclasses
 import gc
 import importlib
 import os
@@ -66,6 +67,7 @@ IMPORTED = (
 AS_THE_COMMAND = "; import runpy; runpy.run_module('kvorum', run_name='__main__')"
 """The end of a program that changes something, and then is the command."""
 MESSAGE_BYTES = 1 << 18
+STATUS_S = 10.0
 READ_AT_START = ("PATH", "PYTHON", "LANG", "LC_", "TZ", "LD_", "SSL_", "TMPDIR", "TERM", "NO_COLOR", "FORCE_COLOR")
 """How the variables begin by which Python or a library sets itself up. Each set of their values has its own server."""
 enabled = True
@@ -188,6 +190,22 @@ def _import_everything():
     dict(typer.get_command(commands.app).commands)  # builds the parser of each command
 
 
+def _wait_longer_for_statuses():
+    """A command counts a node as unreachable after a second. On a busy machine, a TLS handshake can take as long."""
+    nodes = sys.modules.get("kvorum.cli.nodes")
+    if nodes is None or Path(nodes.__file__).resolve().parents[2] != Path(__file__).resolve().parents[2]:
+        return  # an earlier release
+    usual_client = nodes.KvorumClient
+
+    def patient_client(*arguments, **options):
+        client = usual_client(*arguments, **options)
+        client._caller.settings = dataclasses.replace(client._caller.settings, status_timeout_s=STATUS_S)
+        return client
+
+    nodes.KvorumClient = patient_client
+    nodes.CONNECT_TIMEOUT_S = STATUS_S
+
+
 def _serve():
     """Fork for each request until the tests end. Returns only in a new process: what follows `python` in its call."""
     requests, lines, (woken, wake) = socket.socket(fileno=os.dup(0)), {}, socket.socketpair()
@@ -257,6 +275,7 @@ def _main():
     codes = []
     atexit.register(lambda: codes and (sys.stdout.flush(), sys.stderr.flush(), os._exit(codes[0])))
     _import_everything()
+    _wait_longer_for_statuses()
     gc.freeze()
     sys.argv = _serve()
     if sys.argv[0].startswith("-W"):

@@ -128,13 +128,14 @@ def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
 
     @app.task(soft_timeout=0.2)
     def slow(tr):
-        ours, theirs = socket.socketpair()
-        with ours, theirs, contextlib.suppress(kvorum.SoftTimeoutError):
+        with contextlib.suppress(kvorum.SoftTimeoutError):
             wait(ours)
         tr.set("saved", signal.getsignal(signal.SIGALRM) is alarm)
 
     slow.enqueue()
-    assert [job.state for job in kvorum_tasks.run(app)] == ["done"]
+    ours, theirs = socket.socketpair()
+    with ours, theirs:
+        assert [job.state for job in kvorum_tasks.run(app)] == ["done"]
     assert app.db.get("saved") is True
 
 
