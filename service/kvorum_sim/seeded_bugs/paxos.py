@@ -85,7 +85,7 @@ BUGS: Final = (
     _bug(
         "promises of an old configuration",
         "A proposer that learns of new members leads with the promises of the old ones.",
-        edit("paxos.proposer:Proposer._recount", ("self._has_votes()", "self._grants(state.voters)")),
+        edit("paxos.proposer:Proposer._recount", ("self._has_votes()", "True")),
     ),
     _bug(
         "ballot reused",

@@ -100,7 +100,7 @@ _ROLES: Final = (Role.FOLLOWER, Role.CANDIDATE, Role.LEADER, Role.LEARNER)
 
 
 class Position(NamedTuple):
-    """What a data directory has promised: it took part in this term, and holds every committed entry up to here."""
+    """The term and index of an entry: the last one of a log, or a committed one that a data directory has held."""
 
     term: int = 0
     last: int = 0
