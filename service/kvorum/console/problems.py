@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.limits import LAG_MAX
@@ -87,9 +88,14 @@ def _of_members(view: dict[str, Any]) -> Iterator[Problem]:
             "KvorumNodeNotReady",
             f"Node {outsider['id']} is no member: {outsider['advice'] or 'see its log'}.",
         )
-    releases = sorted({member["release"] for member in view["members"] if not member["stale"]})
+    releases = sorted({member["release"] for member in view["members"] if not member["stale"]}, key=_release_order)
     if len(releases) > 1:
         yield WARNING, "KvorumVersionSkew", f"The nodes run different releases: {', '.join(releases)}."
+
+
+def _release_order(release: str) -> list[int]:
+    """As text, 0.10.0 would come before 0.9.0."""
+    return [int(number) for number in re.findall(r"\d+", release)]
 
 
 def _of_store(view: dict[str, Any]) -> Iterator[Problem]:

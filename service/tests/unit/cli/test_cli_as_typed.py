@@ -17,6 +17,7 @@ from kvorum.cli.escapes import escape, unescape
 from kvorum.cli.notation import read_json
 from kvorum.cli.output import read_endpoints
 from kvorum.cli.target import tls_of_environment
+from kvorum.config.compat import like_first_release
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials, Files
 from tests.support.certificates import Authority
@@ -144,6 +145,12 @@ def test_unknown_release_is_refused():
     result = run("version", KVORUM_COMPAT="1")
     assert result.exit_code == 2
     assert "KVORUM_COMPAT is '1'; set it to 0.1" in result.stderr
+
+
+def test_only_the_first_release_gets_its_behaviour():
+    """0.10 begins like 0.1."""
+    releases = ["", "0.1", "0.1.0", "0.9", "0.10", "0.10.0"]
+    assert [each for each in releases if like_first_release({"KVORUM_COMPAT": each})] == ["0.1", "0.1.0"]
 
 
 def test_certificate_in_utf16_is_named(tmp_path):
