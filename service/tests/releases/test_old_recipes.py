@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs, rate_limiter
+from kvorum_client.recipes import jobs, rate_limiter, subscription
 from tests.releases import shop
 from tests.releases.old_data import command, keeping_ttls
-from tests.releases.released import EARLIER, FIXTURES
+from tests.releases.released import EARLIER, FIXTURES, NINTH
 
 pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_recipes], ids=str)
 
@@ -86,7 +86,9 @@ async def test_leader_and_permit_are_held_until_their_leases_end(release, db) ->
 
 
 async def test_rate_limiter_and_subscription_go_on(release, db, monkeypatch) -> None:
-    """Two of five hits were taken, and one of two changes was handled."""
+    """Two of five hits were taken, and one of two changes was handled. From 0.9.0 on, the position has a history."""
+    history = await db.client.get((db.space / "prices").pack("history"), family=subscription.FAMILY)
+    assert bool(history) is (release in EARLIER[EARLIER.index(NINTH) :])
     monkeypatch.setattr(rate_limiter, "wall", lambda: written_at(release.expected("file")))
 
     assert (await shop.logins(db).hit("ana")).remaining == 2
