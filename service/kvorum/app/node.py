@@ -44,6 +44,7 @@ from kvorum.app.volume import VolumeWatch
 from kvorum.cache.metrics import cache_metrics
 from kvorum.cluster.birth import Listed
 from kvorum.cluster.place import check_place
+from kvorum.config._ports import check_ports
 from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
 from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
 from kvorum.consensus.driver.entrance import check_log_fits
@@ -135,6 +136,7 @@ class Node:
         descriptors: int | None = None,
         embedded: bool = False,
         wall_ms: Callable[[], int] | None = None,
+        needs_ports: bool = False,
     ) -> None:
         """
         Open the data directory, the storage and the log; nothing listens yet.
@@ -147,6 +149,7 @@ class Node:
             descriptors: The limit on open files; by default that of the process is raised as far as allowed.
             embedded: Whether it runs inside the program that uses it: then the machine's clock decides what has ended.
             wall_ms: The date; by default the machine's.
+            needs_ports: Whether to refuse at once if a port is taken.
 
         Raises:
             StartupError: The data directory cannot be used.
@@ -158,6 +161,7 @@ class Node:
         self._fail = fail
         self._logger = logger or structlog.get_logger("kvorum")
         self._embedded = embedded
+        self._needs_ports = needs_ports
         self._wall_ms = wall_ms or _machine_ms
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
         self._headroom = Headroom(settings, self.space, embedded=embedded)
@@ -270,7 +274,7 @@ class Node:
             self.directory.set_cluster_id(self.directory.cluster_id if self.log.recovered.configurations else None)
 
     def _check_start(self, contents: Contents) -> None:
-        """Raise StartupError before a file changes, if a later step would refuse the directory or a certificate."""
+        """Raise StartupError before a file changes, if a later step would refuse to start."""
         settings, directory = self.settings, self.directory
         credentials_of(settings)
         own = first_configuration(settings).member(settings.node_id)
@@ -278,6 +282,8 @@ class Node:
             check_place(members, directory.incarnation, settings.node_id, own, listed=settings.multi_node)
         has_cluster = directory.cluster_id is not None and not directory.joining
         check_log_fits(contents.log, contents.applied_index, has_cluster=has_cluster)
+        if self._needs_ports:
+            check_ports(settings)
 
     @property
     def engine(self) -> StorageEngine:

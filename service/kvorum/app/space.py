@@ -43,7 +43,7 @@ async def open_node(settings: Settings, fail: Callable[[BaseException], None], s
     """
     loop = asyncio.get_running_loop()
     try:
-        return Node(settings, loop, fail)
+        return Node(settings, loop, fail, needs_ports=True)
     except OutOfSpaceError as error:
         waiting = _Waiting(settings, error)
     await waiting.start()

@@ -36,9 +36,11 @@ def is_loopback(host: str) -> bool:
         return host.lower() == "localhost"
 
 
-def listening_sockets(hosts: Sequence[str], port: int, backlog: int = 1) -> list[socket.socket]:
+def listening_sockets(hosts: Sequence[str], port: int, backlog: int | None = 1) -> list[socket.socket]:
     """
     Listen on one port of these hosts. A name stands for all of its addresses that this machine has.
+
+    Without a backlog, the sockets are only bound.
 
     Raises:
         StartupError: A host has no address on this machine.
@@ -61,7 +63,7 @@ def _addresses(host: str) -> Sequence[str]:
     return [socket.getnameinfo(address, socket.NI_NUMERICHOST)[0] for *_, address in found]
 
 
-def _bind(wanted: dict[str, Sequence[str]], port: int, backlog: int) -> list[socket.socket]:
+def _bind(wanted: dict[str, Sequence[str]], port: int, backlog: int | None) -> list[socket.socket]:
     named = {address for addresses in wanted.values() for address in addresses}
     made: dict[str, socket.socket] = {}
     with contextlib.ExitStack() as undo:
@@ -78,11 +80,19 @@ def _bind(wanted: dict[str, Sequence[str]], port: int, backlog: int) -> list[soc
     return [*made.values()]
 
 
-def _listen(address: str, port: int, backlog: int) -> socket.socket | None:
+def _listen(address: str, port: int, backlog: int | None) -> socket.socket | None:
     """None if this machine lacks the address, or its whole family."""
     family, *_, place = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
     try:
-        listener = socket.create_server(place, family=family, backlog=backlog)
+        with contextlib.ExitStack() as undo:
+            listener = undo.enter_context(socket.socket(family))
+            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            if family == socket.AF_INET6:
+                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+            listener.bind(place)
+            if backlog is not None:
+                listener.listen(backlog)
+            undo.pop_all()
     except OSError as error:
         if error.errno in _ABSENT:
             return None

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
+from kvorum.config._ports import http_port_error
 from kvorum.config.endpoints import local_socket
 from kvorum.config.listening import WILDCARDS, listening_sockets
 from kvorum.core.errors import StartupError, StorageFailedError
@@ -156,9 +157,7 @@ class ObserveServer:
             raise
         except OSError as error:
             await self.stop()
-            reason = "is taken by another process" if error.errno == errno.EADDRINUSE else f"cannot be opened: {error}"
-            msg = f"HTTP port {self.port} {reason}; give another one with --http-port or [http] port"
-            raise StartupError(msg) from error
+            raise http_port_error(self.port, error) from error
 
     async def _listen(self, accept: Accept) -> None:
         loop = asyncio.get_running_loop()

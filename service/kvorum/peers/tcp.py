@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import functools
 from typing import TYPE_CHECKING, Any
 
+from kvorum.config._ports import peer_port_error
 from kvorum.config.listening import EVERYWHERE, listening_sockets
-from kvorum.core.errors import RemoteError, StartupError
+from kvorum.core.errors import RemoteError
 from kvorum.peers.connection import AcceptedConnection
 from kvorum.peers.limits import (
     GREETING_CONNECTIONS_MAX,
@@ -43,12 +43,7 @@ def _listen(hosts: Sequence[str], port: int) -> list[socket.socket]:
     try:
         return listening_sockets(hosts, port, _BACKLOG)
     except OSError as error:
-        taken = "another process listens there" if error.errno == errno.EADDRINUSE else error.strerror or str(error)
-        msg = (
-            f"cannot listen for peers on TCP port {port}: {taken}; stop it, or give this node another port in "
-            "[consensus] endpoints on every node"
-        )
-        raise StartupError(msg) from error
+        raise peer_port_error(port, error) from error
 
 
 class TcpPeerLinks:

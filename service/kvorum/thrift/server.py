@@ -7,7 +7,6 @@ Connections are never closed for being idle, except to make room when the table 
 from __future__ import annotations
 
 import asyncio
-import errno
 import math
 import random
 import socket
@@ -16,9 +15,9 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.config._ports import client_port_error
 from kvorum.config.listening import is_loopback, listening_sockets
 from kvorum.core._damage import damage_behind
-from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
 from kvorum.thrift._overflow import Overflow
@@ -188,7 +187,7 @@ class ThriftServer:
         try:
             self._sockets = listening_sockets(self.settings.hosts, self.settings.port, backlog)
         except OSError as error:
-            raise StartupError(_why(self.settings.port, error)) from error
+            raise client_port_error(self.settings.port, error) from error
         addresses = [listener.getsockname()[0] for listener in self._sockets]
         if exposed := [address for address in addresses if not is_loopback(address)]:
             self.enforcement.on_open = lambda: self._log.warning(_EXPOSED, addresses=exposed, port=self.port)
@@ -396,15 +395,6 @@ class ThriftServer:
             self._log.error("a request failed with a defect", method=method, exc_info=defect)
         if self._on_defect is not None:
             self._on_defect(defect)
-
-
-def _why(port: int, error: OSError) -> str:
-    way_out = "choose another with --port, THRIFT_PORT or this node's entry in [deployment] replica_endpoints"
-    if error.errno == errno.EADDRINUSE:
-        return f"client port {port} is already in use by another process; stop it, or {way_out}"
-    if error.errno == errno.EACCES:
-        return f"client port {port} needs privileges this process does not have; {way_out}"
-    return f"cannot listen on client port {port}: {error.strerror}; {way_out}"
 
 
 def _set_options(listener: socket.socket) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import shutil
+import socket
 import sys
 from contextlib import closing
 from subprocess import PIPE
@@ -14,6 +15,7 @@ import pytest
 import kvorum
 from kvorum.app.node import Node
 from kvorum.app.repair import drop_last_group
+from kvorum.app.space import open_node
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation
@@ -26,6 +28,7 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.rows.layout import FORMAT_KEY
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
+from kvorum.testing.ports import find_free_ports
 from tests.support.fork_server import spawn
 from tests.support.tools import as_params
 from tests.unit.storage.log_under_test import LogUnderTest, entry
@@ -35,11 +38,11 @@ REFUSED = (StartupError, StorageFailedError)
 NEEDED = ("kvorum.json", "store.json", "log", "log/*", "state.1", "state.1/CURRENT", "MANIFEST-*", "*.sst")
 
 
-def make_directory(path, engine_name=DEFAULT):
+def make_directory(path, engine_name=DEFAULT, peer="a:7090"):
     """A store of three tables, a log that goes on after it, and what an install and a relocation have left."""
     with closing(DataDirectory.open(path)) as directory:
         directory.use_engine(engine_name)
-        members = Configuration.of([Member(0, "a:9090", "a:7090", incarnation=directory.incarnation)])
+        members = Configuration.of([Member(0, "a:9090", peer, incarnation=directory.incarnation)])
         entries = [entry(1, 2, members.encode(), EntryKind.CONFIGURATION)]
         for index in range(2, WRITTEN + 1):
             mutation = Mutation(MutationKind.SET, b"", b"key%d" % index, b"v" * 700)
@@ -110,7 +113,7 @@ def repair(path, _engine):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("engine", as_params(ENGINES))
-@pytest.mark.parametrize("harm", [remove, empty, halve])
+@pytest.mark.parametrize("harm", [remove, halve, pytest.param(empty, marks=pytest.mark.extended)])
 @pytest.mark.parametrize("use", [start, save, repair])
 def test_directory_with_a_harmed_file_opens_or_stays_unchanged(tmp_path, engine, harm, use):
     """Every file and subdirectory in turn. Only those without data may be harmed with no refusal."""
@@ -159,6 +162,21 @@ def test_start_with_wrong_settings_changes_nothing(tmp_path, settings, reason):
     before = files_of(make_directory(tmp_path))
     with pytest.raises(StartupError, match=reason):
         start(tmp_path, **settings)
+    assert files_of(tmp_path) == before
+
+
+@pytest.mark.parametrize("kind", ["client_port", "peer_port", "http_port"])
+async def test_start_on_a_taken_port_changes_nothing(tmp_path, kind):
+    """The node would otherwise open its files first, and might even elect itself."""
+    environment = {
+        "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS": ",".join(f"127.0.0.1:{port}" for port in find_free_ports(2)),
+        "KVORUM_DEPLOYMENT__LISTEN": "127.0.0.1",
+    }
+    settings, _ = load_settings(config_file=None, environment=environment, flags=Flags(db_path=tmp_path, node_id=0))
+    before = files_of(await asyncio.to_thread(make_directory, tmp_path, peer=settings.peer_endpoints[0]))
+    port = getattr(settings, kind)
+    with socket.create_server(("127.0.0.1", port)), pytest.raises(StartupError, match=f"port {port}.*another process"):
+        await open_node(settings, pytest.fail, asyncio.Event())
     assert files_of(tmp_path) == before
 
 

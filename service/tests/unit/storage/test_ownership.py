@@ -138,3 +138,11 @@ def test_root_hands_over_the_log_files_of_a_node(tmp_path, monkeypatch):
     run._begin_log(SimpleNamespace(log_directory=path.parent, logging=SimpleNamespace(log_level="info")))
 
     assert handed == [path.parent, path, path]
+
+
+def test_each_new_directory_is_synced_in_its_parent(tmp_path, monkeypatch):
+    """A power cut that took the topmost one would take all data with it."""
+    synced = []
+    monkeypatch.setattr(ownership, "sync_directory", lambda path: synced.extend(path.iterdir()))
+    ownership.make_directories(tmp_path / "a/b/c")
+    assert synced == [tmp_path / "a", tmp_path / "a/b", tmp_path / "a/b/c"]

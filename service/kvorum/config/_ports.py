@@ -1,0 +1,54 @@
+"""What a node says if it cannot open one of its three ports, and a check of them before the node changes its files."""
+
+from __future__ import annotations
+
+import errno
+from typing import TYPE_CHECKING
+
+from kvorum.config.listening import listening_sockets
+from kvorum.core.errors import StartupError
+
+if TYPE_CHECKING:
+    from kvorum.config.settings import Settings
+
+
+def check_ports(settings: Settings) -> None:
+    """Raise StartupError if a port cannot be opened. Nothing listens, so no caller takes the node for started."""
+    ports = (
+        (settings.http_port, http_port_error),
+        (settings.peer_port if settings.multi_node else None, peer_port_error),
+        (settings.client_port, client_port_error),
+    )
+    for port, explain in ports:
+        if port is None:
+            continue
+        try:
+            for bound in listening_sockets(settings.deployment.listen, port, backlog=None):
+                bound.close()
+        except OSError as error:
+            raise explain(port, error) from error
+
+
+def http_port_error(port: int, error: OSError) -> StartupError:
+    """The cause, and how to choose another HTTP port."""
+    reason = "is taken by another process" if error.errno == errno.EADDRINUSE else f"cannot be opened: {error}"
+    return StartupError(f"HTTP port {port} {reason}; give another one with --http-port or [http] port")
+
+
+def peer_port_error(port: int, error: OSError) -> StartupError:
+    """The cause, and how to choose another peer port."""
+    taken = "another process listens there" if error.errno == errno.EADDRINUSE else error.strerror or str(error)
+    return StartupError(
+        f"cannot listen for peers on TCP port {port}: {taken}; stop it, or give this node another port in "
+        "[consensus] endpoints on every node"
+    )
+
+
+def client_port_error(port: int, error: OSError) -> StartupError:
+    """The cause, and how to choose another client port."""
+    way_out = "choose another with --port, THRIFT_PORT or this node's entry in [deployment] replica_endpoints"
+    if error.errno == errno.EADDRINUSE:
+        return StartupError(f"client port {port} is already in use by another process; stop it, or {way_out}")
+    if error.errno == errno.EACCES:
+        return StartupError(f"client port {port} needs privileges this process does not have; {way_out}")
+    return StartupError(f"cannot listen on client port {port}: {error.strerror}; {way_out}")
