@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart guards sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -294,6 +294,9 @@ CRASH_JSON ?=
 
 crash: $(READY) ## open every state that a crash can leave on disk, and check it
 	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.crash.campaign --seeds $(CRASH_SEEDS) --flips $(CRASH_FLIPS) --faults $(CRASH_FAULTS) --cycles $(CRASH_CYCLES) $(if $(CRASH_JSON),--json $(CRASH_JSON))
+
+power-loss: $(READY) ## cut the power of real nodes on loop devices; needs root; POWER=--help
+	@PYTHONPATH=service:client:e2e $(BIN)/python -m power_loss.campaign $(POWER)
 
 # Factor for the number of inputs, a file for the report, and further options: ABUSE="--seed 7 --only ranges".
 ABUSE_SCALE ?= 1
