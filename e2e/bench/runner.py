@@ -34,7 +34,7 @@ Result = dict[str, Any]
 NAMES: Final = (
     "against", "archive", "cache-bounds", "cache-speed", "celery-faults", "celery-soak", "celery-speed", "clear",
     "failover", "false-alarms", "fleet", "idle", "job-queue-soak", "moments", "prices", "programs", "read-scaling",
-    "restart", "sick", "sockets", "steady", "tasks", "tasks-soak",
+    "restart", "scan", "sick", "sockets", "steady", "tasks", "tasks-soak",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 

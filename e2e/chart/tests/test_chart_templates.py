@@ -163,6 +163,7 @@ def test_chart_configuration_is_one_that_kvorum_takes(tmp_path):
         "config.rocksdb.block_cache_size_mb=512",
         "config.discovery.drain_seconds=1",
         "config.cluster.step_aside=false",
+        "config.scan.interval_seconds=0",
         "reads.maxStalenessMs=900",
         *TLS,
     )
@@ -188,6 +189,7 @@ def test_chart_configuration_is_one_that_kvorum_takes(tmp_path):
         read["discovery"]["drain_seconds"],
     )
     assert read["cluster"]["step_aside"] is False
+    assert read["scan"] == {"interval_seconds": 0}
     assert read["discovery"]["genesis_config_map"] == "kvorum-genesis"
     assert read["discovery"]["leader_endpoint_slice"] == "kvorum-leader"
 

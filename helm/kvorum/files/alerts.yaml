@@ -262,6 +262,26 @@ groups:
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, and needs a new volume.
           runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
 
+      - alert: KvorumReplicasDiffer
+        expr: max by (namespace, job) (kvorum_scan_replicas_differ) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: the replicas of a kvorum cluster differ
+          description: A scan has found members of {{ $labels.namespace }}/{{ $labels.job }} with different data.
+          runbook_url: docs/operations/runbooks.md#kvorumreplicasdiffer
+
+      - alert: KvorumScanIncomplete
+        expr: max by (namespace, job) (kvorum_scan_incomplete) > 3
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: a kvorum cluster does not finish its scans
+          description: Three scans in a row of {{ $labels.namespace }}/{{ $labels.job }} were incomplete, so damage may go unnoticed.
+          runbook_url: docs/operations/runbooks.md#kvorumscanincomplete
+
       - alert: KvorumApplyLag
         expr: max by (namespace, job, pod) (kvorum_raft_apply_lag_entries) > 5000
         for: 5m

@@ -57,6 +57,7 @@ class Damage:
         self._settings = settings
         self._directory = directory
         self._standing = consensus.standing
+        self._upkeep = consensus.upkeep
         self._logger = logger
         self._store = directory.state_path
         """The store to which the mark belongs."""
@@ -100,6 +101,7 @@ class Damage:
             return
         if self._store != self._directory.state_path:
             standing.forget_damage()
+            self._upkeep.is_off = False
             self._logger.info("a snapshot has replaced the damaged store")
         elif not self._is_durable:
             self._write()
@@ -128,6 +130,7 @@ class Damage:
 
     def _announce(self, cause: str) -> None:
         self._standing.damage = cause
+        self._upkeep.is_off = True
         if not self._standing.has_peers:  # such a node has no judge
             self._standing.verdict = Verdict(Sickness.DAMAGED, ails=True)
         self._logger.error("the data of this node is damaged", cause=cause, advice=_advice(self._settings))

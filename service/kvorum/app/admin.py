@@ -234,6 +234,8 @@ class Administration:
         before, end = upkeep.files().bytes, consensus.clock() + timeout_s
         consensus.reclaim()
         while upkeep.is_reclaiming:
+            if upkeep.is_off:
+                return Refusal(ErrorCode.UNAVAILABLE, "the data of this node is damaged; kvorum status says what to do")
             if consensus.clock() >= end:
                 text = "waits for free space on the disk" if upkeep.files().lacks_space else "goes on by itself"
                 return Refusal(ErrorCode.TIMEOUT, f"the compaction has not ended within {timeout_s:g} s; it {text}")

@@ -14,6 +14,7 @@ import secrets
 import time
 from contextlib import ExitStack, closing
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import structlog
@@ -45,6 +46,7 @@ from kvorum.cache.metrics import cache_metrics
 from kvorum.cluster.birth import Listed
 from kvorum.cluster.place import check_place
 from kvorum.config._ports import check_ports
+from kvorum.consensus.base import frames
 from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
 from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
 from kvorum.consensus.driver.entrance import check_log_fits
@@ -82,6 +84,7 @@ from kvorum_idl._clock import machine_ns, monotonic
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from kvorum.app._scan import Scan
     from kvorum.app.access import AccessAdministration
     from kvorum.app.declared_access import DeclaredAccess
     from kvorum.config.settings import Settings
@@ -123,6 +126,7 @@ class Node:
 
     _declared: DeclaredAccess | None = None
     _restoring: Restoring | None = None
+    _scan: Scan | None = None
     is_awaited = False
     """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
@@ -302,7 +306,7 @@ class Node:
         origin: dict[str, object] = {}
         with self._damage.tolerated():
             origin = restored_from(self.stores.engine, self.consensus.standing.cluster_id)
-        return origin | self._damage.status()
+        return origin | self._damage.status() | (self._scan.status() if self._scan is not None else {})
 
     def _sizes(self) -> dict[str, int]:
         stored = self.engine.files().bytes
@@ -383,6 +387,7 @@ class Node:
             await self.http.start()
         elif self.settings.access.file is not None or self.settings.cluster.form_closed:
             self._administer_access()
+        self._plan_scans()
         self._watch_space()
         if self.encryption is not None:
             self.encryption.watch(self._loop)
@@ -403,6 +408,20 @@ class Node:
 
     def _state_hasher(self) -> StateHasher:
         return StateHasher(self.executor, self.consensus.applier, self.scheduler, self._defect, self._damage.notice)
+
+    def _plan_scans(self) -> None:
+        interval_s, handlers = self.settings.scan.interval_seconds, self.cluster.peers.handlers
+        if self._embedded or not interval_s:
+            handlers[frames.SCAN] = lambda _peer, _note: None  # its peers may scan
+            return
+        from kvorum.app._scan import FILE, Scan  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.app._scan_reader import Reader  # noqa: PLC0415
+
+        reader, file = Reader(self, self._damage, self._logger), self.directory.pin.route(self.directory.path / FILE)
+        self._scan = Scan(interval_s, self.consensus, reader, file, self._wall_ms, self._logger)
+        handlers[frames.SCAN] = self._scan.note_received
+        if self.scaler is not None:
+            self._scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
@@ -479,9 +498,14 @@ class Node:
         if self.http is not None:
             await self.http.stop()
         self.pauses.leave()
+        await self._until_files_rest()
+        self._close_store()
+
+    async def _until_files_rest(self) -> None:
+        if self._scan is not None:
+            await self._scan.stop()
         if self._flushing is not None:
             await asyncio.wait([self._flushing])
-        self._close_store()
 
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
@@ -523,6 +547,7 @@ class Node:
                 lambda: volume_metrics(self.directory.path),
                 self._backups.metrics,
                 self._damage.metrics,
+                lambda: self._scan.metrics() if self._scan is not None else (),
                 lambda: edge_metrics(self.server),
                 lambda: self._declared.metrics() if self._declared is not None else (),
                 lambda: link_metrics(self.links) if self.links is not None else (),
@@ -626,6 +651,8 @@ class Node:
             return
         self._volume.look()
         self._damage.look()
+        if self._scan is not None:
+            self._scan.look()
         self._overview.look()
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:

@@ -4,10 +4,24 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from kvorum.observe.sickness import describe_difference
+
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     Pages = Mapping[str, Mapping[str, Any]]
+
+
+def scan_lines(pages: Pages) -> list[str]:
+    """When the last complete scan began; nothing before the first one."""
+    times = [last["time"] for page in pages.values() if (last := page.get("scan", {}).get("last_complete"))]
+    return [f"last complete scan: {max(times)}"] if times else []
+
+
+def difference_lines(pages: Pages) -> list[str]:
+    """Which replicas differ, according to the scans."""
+    found = (page.get("scan", {}).get("differing_groups") for page in pages.values())
+    return sorted({describe_difference(groups) for groups in found if groups})
 
 
 def damage_lines(pages: Pages) -> list[str]:

@@ -8,11 +8,12 @@ import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from kvorum.cli import status_pages
+from kvorum.cli._soundness import difference_lines
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import print_json, say_waiting
@@ -205,6 +206,13 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     return list(check.reports.values())
 
 
+def _note_differences(reports: list[Report], pages: Mapping[str, Mapping[str, Any]]) -> None:
+    """A difference counts against every voter: a scan cannot tell who is right."""
+    for report in reports:
+        if report.member.voter:
+            report.problems += difference_lines(pages)
+
+
 async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, list[str]]:
     """Whether the cluster is closed, and its problems with access; a node that has just started gets time for them."""
     deadline = time.monotonic() + min(REACH_S, timeout_s)
@@ -217,8 +225,8 @@ async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, lis
         await asyncio.sleep(PAUSE_S)
 
 
-async def _placement(asked: Asked, members: int) -> Placement:
-    if not (pages := await read_pages(await asked.find_nodes())) and members > 1:  # a single node has no HTTP port
+def _placement(pages: Mapping[str, Mapping[str, Any]], members: int) -> Placement:
+    if not pages and members > 1:  # a single node has no HTTP port
         typer.echo("no HTTP port answers, so the voters' placement is not checked; see --http-endpoints", err=True)
     return status_pages.find_placement(pages)
 
@@ -244,9 +252,11 @@ async def check(
     """
     asked = Asked(target)
     reports = await check_cluster(asked, target.timeout)
-    bad = [report for report in reports if report.problems]
     closed, flaws = await check_access(asked, target.timeout) if access else (None, [])
-    placement = await _placement(asked, len(reports))
+    pages = await read_pages(await asked.find_nodes())
+    _note_differences(reports, pages)
+    bad = [report for report in reports if report.problems]
+    placement = _placement(pages, len(reports))
     if target.json:
         more: dict[str, object] = {"access": {"closed": closed, "problems": flaws}} if access else {}
         more |= {"placement": placement} if placement else {}

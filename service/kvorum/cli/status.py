@@ -6,7 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli._soundness import damage_lines
+from kvorum.cli._soundness import damage_lines, difference_lines, scan_lines
 from kvorum.cli._status_limits import limit_lines
 from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
@@ -64,6 +64,7 @@ _FROM_PAGES: Final = (
     "membership",
     "read_consistency",
     "restored_from",
+    "scan",
     "stopping",
     "waits_for",
     "refused_by",
@@ -134,13 +135,20 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     _print_table(nodes, pages)
     versions = cluster_version(pages, None if leader is None else leader.endpoint)
     facts = [*versions, *read_consistency(pages), *access_lines(*access(pages)), *backup_lines(pages)]
+    facts += scan_lines(pages)
     facts += describe_placement(find_placement(pages))
     for line in () if like_first_release() else facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
     for line in limit_lines(nodes, leader, pages):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
-    for line in (*_sick_lines(nodes), *damage_lines(pages), *_stopping_lines(pages), *_certificate_lines(pages)):
+    for line in (
+        *_sick_lines(nodes),
+        *damage_lines(pages),
+        *difference_lines(pages),
+        *_stopping_lines(pages),
+        *_certificate_lines(pages),
+    ):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     if problem is not None:
         console().print(problem, style="red", markup=False)

@@ -369,6 +369,13 @@ class Expiry(Section):
     only time under a leader counts."""
 
 
+class Scan(Section):
+    """The cluster's check of its own data."""
+
+    interval_seconds: Annotated[int, Field(ge=0, le=366 * 86_400)] = 86_400
+    """0 switches the scan off."""
+
+
 class Sessions(Section):
     """How long, and for how many clients, the outcomes of writes with a `client_id` are kept."""
 
@@ -419,6 +426,7 @@ class Settings(BaseModel):
     mvcc: Mvcc = Mvcc()
     expiry: Expiry = Expiry()
     sessions: Sessions = Sessions()
+    scan: Scan = Scan()
 
     node_id: int = 0
     form_without: tuple[int, ...] = ()

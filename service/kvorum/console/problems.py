@@ -6,6 +6,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.limits import LAG_MAX
+from kvorum.core.status import Sickness
 from kvorum.observe._placement import describe_risks
 from kvorum.observe.sickness import describe_sickness
 
@@ -64,7 +65,8 @@ def _of_member(member: dict[str, Any], *, has_leader: bool) -> Iterator[Problem]
     elif "disk_space" in failed:
         yield CRITICAL, "KvorumAlarm", f"{node} has a full disk, and takes no part until there is space."
     elif member["health"] == "sick":
-        yield WARNING, "KvorumNodeSick", describe_sickness(node, member["sickness"], aside=member["aside"])
+        alert = "KvorumNodeDamaged" if member["sickness"] == Sickness.DAMAGED else "KvorumNodeSick"
+        yield WARNING, alert, describe_sickness(node, member["sickness"], aside=member["aside"])
     elif not member["voter"]:
         yield WARNING, "KvorumLearnerStuck", f"{node} is a learner, and does not vote yet."
     elif member["lag"] is not None and member["lag"] > LAG_MAX:

@@ -27,6 +27,13 @@ def describe_sickness(node: str, sickness: str, *, aside: bool) -> str:
     return f"{node} is sick ({sickness}): {cause}. {effect}."
 
 
+def describe_difference(groups: list[list[int]]) -> str:
+    """What a scan has found. The nodes of each group agree with each other."""
+    names = [f"{'nodes' if len(group) > 1 else 'node'} {', '.join(map(str, group))}" for group in groups]
+    runbook = "docs/operations/runbooks.md#kvorumreplicasdiffer"
+    return f"the data of {names[0]} differs from that of {' and of '.join(names[1:])}. See {runbook}"
+
+
 def advise_on_damage(pod: Pod | None, node_id: int) -> str:
     """What to do about a damaged node. ``pod`` is any pod of its StatefulSet, or None outside Kubernetes."""
     runbook = "docs/operations/runbooks.md#kvorumnodedamaged"

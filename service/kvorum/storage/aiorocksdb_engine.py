@@ -249,6 +249,10 @@ class AiorocksdbEngine:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
         return IteratorView(_Cursor(self._database), self._path)
 
+    def uncached_snapshot(self) -> View:
+        """As `snapshot`: the package cannot go past the cache."""
+        return self.snapshot()
+
     def flush(self) -> None:
         """
         Wait until all earlier writes are durable. Call it in a thread; it releases the interpreter lock.

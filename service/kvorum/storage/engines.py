@@ -13,6 +13,7 @@ from kvorum.core.ports import StorageEngine
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from kvorum.core.ports import View
     from kvorum.storage.rocksdb import EngineTuning
 
 
@@ -37,6 +38,10 @@ class Engine(StorageEngine, Protocol):
 
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""
+        ...
+
+    def uncached_snapshot(self) -> View:
+        """As `snapshot`, but it reads from the files and fills no cache, if the binding allows that."""
         ...
 
     def copy_to(self, path: Path) -> None:

@@ -66,7 +66,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import EngineFiles, EngineStatistics, View, WriteBatch
 
 
-def _options(tuning: EngineTuning) -> Options:
+def _options(tuning: EngineTuning, cache: Cache) -> Options:
     options = Options(raw_mode=True)
     options.create_if_missing(not tuning.read_only)
     # The cache hit rate for the status costs about 0.1 us per get. RocksDB's periodic dumps of it are switched off.
@@ -100,7 +100,7 @@ def _options(tuning: EngineTuning) -> Options:
     table = BlockBasedOptions()
     table.set_block_size(BLOCK_BYTES)
     table.set_bloom_filter(tuning.bloom_bits_per_key, block_based=False)
-    table.set_block_cache(Cache(tuning.block_cache_size_mb * MEBIBYTE))
+    table.set_block_cache(cache)
     options.set_block_based_table_factory(table)
     return options
 
@@ -171,9 +171,12 @@ class _Tables:
 class RocksdictEngine:
     """`core.ports.StorageEngine` on one RocksDB directory."""
 
-    def __init__(self, database: Rdict, options: Options, path: Path, tuning: EngineTuning, *, paused: bool) -> None:
+    def __init__(
+        self, database: Rdict, options: Options, cache: Cache, path: Path, tuning: EngineTuning, *, paused: bool
+    ) -> None:
         self._database = database
         self._options = options
+        self._cache, self._cache_bytes = cache, tuning.block_cache_size_mb * MEBIBYTE
         self._path = path
         self._write = database.write
         self._compactor = Compactor(path, _Tables(database, paused=paused), tuning)
@@ -192,7 +195,8 @@ class RocksdictEngine:
             StorageFailedError: It cannot be created, is damaged, or another process has it open.
         """
         tuning = tuning or EngineTuning()
-        options = _options(tuning)
+        cache = Cache(tuning.block_cache_size_mb * MEBIBYTE)
+        options = _options(tuning, cache)
         paused = free_bytes(path) < AMPLE_BYTES
         options.set_disable_auto_compactions(paused)
         database = opened(path, lambda: _open(path, options, read_only=tuning.read_only))
@@ -202,7 +206,7 @@ class RocksdictEngine:
         # rocksdict holds the interpreter lock during a write: waiting for a stall would also stop heartbeats.
         write_options.no_slowdown = True
         database.set_write_options(write_options)
-        return cls(database, options, path, tuning, paused=paused)
+        return cls(database, options, cache, path, tuning, paused=paused)
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
@@ -287,6 +291,14 @@ class RocksdictEngine:
     def snapshot(self) -> View:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
         return IteratorView(self._database.iter(ReadOptions()), self._path)
+
+    def uncached_snapshot(self) -> View:
+        """As `snapshot`, but it reads from the files. No read can go past the block cache, so the cache is emptied."""
+        self._cache.set_capacity(0)
+        self._cache.set_capacity(self._cache_bytes)
+        once = ReadOptions()
+        once.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
+        return IteratorView(self._database.iter(once), self._path)
 
     def flush(self) -> None:
         """

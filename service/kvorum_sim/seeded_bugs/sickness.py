@@ -27,7 +27,7 @@ BUGS: Final = (
         "sick by fixed times",
         0,
         "A node does not compare its waits with those of its peers.",
-        (edit("consensus.sickness.judge:_swifter", ("told.waits[reason] < bound_s", "True")),),
+        (edit("consensus.sickness.judge:_swifter", ("told.waits.get(reason, 0) < bound_s", "True")),),
         kinds=("slow everywhere",),
     ),
     Bug(

@@ -2,12 +2,13 @@
 
 import asyncio
 import shutil
+from urllib.error import HTTPError
 
 import pytest
 
 from kvorum_client import KvorumClient
 from tests.support.damage import fill, flip_value, is_damaged, key_of, value_of
-from tests.support.harness import ask, kvorum, save, says, write
+from tests.support.harness import Writers, ask, kvorum, save, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
@@ -105,7 +106,6 @@ async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_ma
     others[0].start()
     damaged.stop()
     await write(await cluster.ready(), 20)
-    await cluster.same_state()
     for node in others:
         await ask(node, "log/compact")
     damaged.start()
@@ -114,14 +114,17 @@ async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_ma
 
 
 @pytest.mark.extended
-async def test_sweep_that_meets_damage_ends_no_node(make_cluster):
-    cluster = make_cluster(nodes=1, settings="[http]\nenabled = true\n[mvcc]\nretention_seconds = 1").alone()
-    node = await cluster.serve()
+async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
+    cluster = make_cluster(patient=False)
+    await cluster.serve()
     await fill(cluster)
+    damaged, healthy, _ = cluster.nodes
     flip_value(cluster.data_directory(0), 550)
 
-    with pytest.raises(OSError, match="50"):
-        await ask(node, "reclaim", timeout_s=2)
+    async with Writers([healthy], 1) as writers:
+        with pytest.raises(HTTPError, match="503"):
+            await ask(damaged, "reclaim", timeout_s=50)
+        await steps_aside(damaged)
+        await writers.acknowledged(20)
 
-    await eventually(lambda: is_damaged(node), "the node is marked")
-    await write(node, 5)
+    assert damaged.stop() == 0

@@ -1,9 +1,11 @@
-"""Stores values on real nodes, and flips bits of them in the nodes' table files."""
+"""Stores values on real nodes, flips bits of them in the nodes' files, and waits for scans."""
 
 import random
+import time
 
 from kvorum_client import KvorumClient
 from tests.support.harness import ask
+from tests.support.waiting import eventually
 
 COUNT = 600
 
@@ -31,10 +33,14 @@ async def fill(cluster):
         await ask(node, "log/compact")
 
 
-def flip_value(directory, number, files="state*/*.sst"):
-    """Flip one bit of a value, wherever the files hold it."""
-    wanted, flipped = value_of(number)[400:432], 0
-    for path in directory.glob(files):
+def flip_value(directory, number):
+    flip(directory.glob("state*/*.sst"), value_of(number)[400:432])
+
+
+def flip(paths, wanted):
+    """Flip one bit of these bytes, wherever the files hold them."""
+    flipped = 0
+    for path in paths:
         with path.open("r+b") as file:
             data, at = file.read(), -1
             while (at := data.find(wanted, at + 1)) >= 0:
@@ -42,6 +48,20 @@ def flip_value(directory, number, files="state*/*.sst"):
                 file.write(bytes([data[at] ^ 1]))
                 flipped += 1
     assert flipped, "no file holds the value"
+
+
+def scan_of(node):
+    return node.page()["scan"]
+
+
+async def next_scan(nodes):
+    """Wait until the nodes know of a complete scan that began after this call."""
+    since_ms = time.time() * 1000
+
+    def is_complete():
+        return all((scan_of(node)["last_complete"] or {}).get("time_ms", 0) > since_ms for node in nodes)
+
+    await eventually(is_complete, "a complete scan", pause=0.25)
 
 
 def is_damaged(node):

@@ -1009,6 +1009,42 @@ tests:
         alertname: KvorumNodeDamaged
         exp_alerts: []
 
+  # KvorumReplicasDiffer: A scan finds a difference, and a volume is replaced.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_scan_replicas_differ{namespace="db", job="bad", pod="k-0"}', values: 0x4 1x60 0x10}
+      - {series: 'kvorum_scan_replicas_differ{namespace="db", job="good", pod="k-0"}', values: 0x75}
+    alert_rule_test:
+      - eval_time: 50m
+        alertname: KvorumReplicasDiffer
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: db, job: bad}
+            exp_annotations:
+              summary: the replicas of a kvorum cluster differ
+              description: A scan has found members of db/bad with different data.
+              runbook_url: docs/operations/runbooks.md#kvorumreplicasdiffer
+      - eval_time: 70m
+        alertname: KvorumReplicasDiffer
+        exp_alerts: []
+
+  # KvorumScanIncomplete: One cluster keeps missing its scans; another misses one.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_scan_incomplete{namespace="db", job="bad", pod="k-0"}', values: 3x4 4x60 0x10}
+      - {series: 'kvorum_scan_incomplete{namespace="db", job="good", pod="k-0"}', values: 1x30 2x30 0x15}
+    alert_rule_test:
+      - eval_time: 50m
+        alertname: KvorumScanIncomplete
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: a kvorum cluster does not finish its scans
+              description: Three scans in a row of db/bad were incomplete, so damage may go unnoticed.
+              runbook_url: docs/operations/runbooks.md#kvorumscanincomplete
+      - eval_time: 70m
+        alertname: KvorumScanIncomplete
+        exp_alerts: []
+
   # KvorumAlarm: A disk is full, another hangs; one hung for a moment.
   - interval: 1m
     input_series:

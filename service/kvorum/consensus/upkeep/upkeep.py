@@ -105,18 +105,19 @@ class Upkeep:
         self.sweeps_total = 0
         self.is_damage: Callable[[BaseException], bool] = lambda _: False
         """Told of each error of the store."""
-        self._broken_sweeper: object = None
+        self.is_off = False
+        """The store is damaged. If a compaction met the damage, RocksDB would refuse all writes."""
 
     def tick(self, now: float) -> None:
-        """Do what is due; called often. Damage ends a store's upkeep, because a compaction would stop all writes."""
-        if self._state.sweeper is self._broken_sweeper:
+        """Do what is due; called often."""
+        if self.is_off:
+            self.working, self.pause_s_per_byte = False, 0.0
             return
         try:
             self._work(now)
         except Exception as error:
             if not self.is_damage(error):
                 raise
-            self._broken_sweeper, self.working, self.pause_s_per_byte = self._state.sweeper, False, 0.0
 
     def _work(self, now: float) -> None:
         sweeper = self._state.sweeper
@@ -137,7 +138,7 @@ class Upkeep:
     def finish(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
         state, end = self._state, self._clock() + seconds
-        if state.sweeper is self._broken_sweeper:
+        if self.is_off:
             return
         while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
             pass

@@ -42,23 +42,23 @@ SLICE_ROWS: Final = 512
 """Rows hashed between two yields: about a millisecond."""
 
 
-def hash_state(view: View) -> Iterator[tuple[Index, str] | None]:
+def hash_state(view: View, slice_rows: int = SLICE_ROWS) -> Iterator[tuple[Index, str] | None]:
     """Hash a view that does not change: yields None between slices, then the applied index and the hash in hex."""
     digest = hashlib.sha256(HASH_VERSION)
     state = unpack_state(view.get(STATE_KEY) or pack_state(*StateRow()))
     digest.update(pack_state(0, state.last_commit_version, state.low_watermark))
-    for count, found in enumerate(_content(view, state.low_watermark), 1):
+    for count, found in enumerate(_content(view, state.low_watermark, slice_rows), 1):
         if found is None:
             yield None
             continue
         key, row = found
         digest.update(pack_u32(len(key)) + key + pack_u32(len(row)) + row)
-        if count % SLICE_ROWS == 0:
+        if count % slice_rows == 0:
             yield None
     yield state.applied_index, digest.hexdigest()
 
 
-def _content(view: View, low_watermark: Index) -> Iterator[tuple[bytes, bytes] | None]:
+def _content(view: View, low_watermark: Index, slice_rows: int) -> Iterator[tuple[bytes, bytes] | None]:
     """All rows that count, sessions as rows of format 1; None where the caller may pause."""
     yield from view.iterate(FAMILY_PREFIX, FAMILY_PREFIX_END)
     yield from session_content(view)
@@ -74,5 +74,5 @@ def _content(view: View, low_watermark: Index) -> Iterator[tuple[bytes, bytes] |
         if clear.version > low_watermark:
             yield key, clear.row(0)[1]
     for count, found in enumerate(retained_rows(view, low_watermark), 1):
-        if found is not None or count % SLICE_ROWS == 0:
+        if found is not None or count % slice_rows == 0:
             yield found

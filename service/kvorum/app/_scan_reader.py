@@ -1,0 +1,136 @@
+"""Reads one node's store and files for a scan, so slowly that clients hardly notice."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, cast
+
+from kvorum.core.errors import KvorumError
+from kvorum.core.space import Fullness
+from kvorum.statemachine.executor import EVERYTHING
+from kvorum.statemachine.rows.layout import CHANGES, CURRENT
+from kvorum.statemachine.upkeep.hashing import hash_state
+from kvorum.storage._file_check import DamagedFileError, check_files
+from kvorum_idl._clock import monotonic
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Generator
+
+    from structlog.typing import FilteringBoundLogger
+
+    from kvorum.app._damage import Damage
+    from kvorum.app.node import Node
+    from kvorum.core.ids import Index
+    from kvorum.core.ports import View
+    from kvorum.storage.engines import Engine
+
+SLICE_S: Final = 0.0005
+"""How long the scan holds the event loop at a time."""
+
+STEP_ROWS: Final = 4
+"""Rows between two looks at the clock. They are few, because a row may have a megabyte."""
+
+PAUSE_FACTOR: Final = 9
+PAUSE_S_MAX: Final = 5.0
+"""A pause is this many times as long as the work before it. So a slow disk or processor slows the scan down too."""
+
+
+class _GaveWayError(KvorumError):
+    """The node cannot afford the scan any more."""
+
+
+def _read_rows(view: View) -> Generator[tuple[Index, str] | None, None, None]:
+    """Read the rows that the state hash may leave out, for the sake of their checksums. Then compute the hash."""
+    first, last = EVERYTHING
+    for begin, end in ((first, CURRENT), (CHANGES, last)):
+        for _ in view.iterate(begin, end):
+            yield None
+    yield from hash_state(view, STEP_ROWS)
+
+
+class Reader:
+    """Does one reading at a time."""
+
+    def __init__(self, node: Node, damage: Damage, logger: FilteringBoundLogger) -> None:
+        self._node = node
+        self._damage = damage
+        self._logger = logger
+        self._task: asyncio.Task[None] | None = None
+        self._store = node.directory.state_path
+        """The store that the reading has begun with."""
+
+    @property
+    def is_reading(self) -> bool:
+        """Whether a reading is under way."""
+        return self._task is not None and not self._task.done()
+
+    def obstacle(self) -> str | None:
+        """Why this node should not read now, if so."""
+        node, standing = self._node, self._node.consensus.standing
+        if standing.damage is not None:
+            return "its data is damaged"
+        # The view keeps the files that compactions replace meanwhile.
+        if standing.fullness != Fullness.ROOMY or not node.space.ample:
+            return "disk space is short"
+        if standing.stops_soon or not standing.is_participating:
+            return "it stops, or takes no part in the cluster"
+        return None
+
+    def begin(self, on_hash: Callable[[str], None]) -> None:
+        """Read the state that is applied now. ``on_hash`` is called only if the store and all files are sound."""
+        if obstacle := "it still reads for the last scan" if self.is_reading else self.obstacle():
+            self._logger.info("this node leaves a scan out", reason=obstacle)
+            return
+        self._store = self._node.directory.state_path
+        steps = _read_rows(cast("Engine", self._node.engine).uncached_snapshot())
+        self._task = asyncio.get_running_loop().create_task(self._read(steps, on_hash))
+
+    async def ended(self) -> None:
+        """Wait for the reading of a node that stops: the files must stay open until then."""
+        if self._task is not None:
+            await self._task
+
+    async def _read(
+        self, steps: Generator[tuple[Index, str] | None, None, None], on_hash: Callable[[str], None]
+    ) -> None:
+        began = monotonic()
+        try:
+            with closing(steps):
+                state_hash = await self._hash(steps)
+            await self._check_files()
+        except _GaveWayError as reason:
+            self._logger.info("this node gives a scan up", reason=str(reason))
+        except DamagedFileError as error:
+            self._damage.mark(str(error))
+        except Exception as error:  # a scan ends no process
+            if not self._damage.notice(error):
+                self._logger.warning("the scan of this node has failed", exc_info=error)
+        else:
+            self._logger.info("this node has scanned its data", seconds=round(monotonic() - began, 1))
+            on_hash(state_hash)
+
+    async def _hash(self, steps: Generator[tuple[Index, str] | None, None, None]) -> str:
+        began = monotonic()
+        while (found := next(steps)) is None:
+            if (used_s := monotonic() - began) >= SLICE_S:
+                await self._pause(used_s)
+                began = monotonic()
+        return found[1]
+
+    async def _check_files(self) -> None:
+        with closing(check_files(self._node.directory, self._node.stores, self._node.log)) as steps:
+
+            def step() -> float | None:
+                """The time of one step; None after the last."""
+                began = monotonic()
+                return None if next(steps, None) is None else monotonic() - began
+
+            while (used_s := await asyncio.to_thread(step)) is not None:
+                await self._pause(used_s)
+
+    async def _pause(self, used_s: float) -> None:
+        await asyncio.sleep(min(PAUSE_FACTOR * used_s, PAUSE_S_MAX))
+        is_replaced = self._node.directory.state_path != self._store
+        if obstacle := "a snapshot has replaced its store" if is_replaced else self.obstacle():
+            raise _GaveWayError(obstacle)
