@@ -33,8 +33,8 @@ def download(
     response = client.open("GET", path)
     while True:
         try:
-            with response:
-                return write(read_chunks(cast("IO[bytes]", response)))
+            with response as body:
+                return write(read_chunks(cast("IO[bytes]", body)))
         except BrokenStreamError as broken:
             sender = client.answered_by
             if can_start_over and client.pass_over():

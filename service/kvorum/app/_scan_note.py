@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import json
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, Self
 from zlib import crc32
-
-from pydantic import BaseModel
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -33,7 +33,8 @@ class Replica(NamedTuple):
     state_hash: str
 
 
-class Note(BaseModel):
+@dataclass
+class Note:
     """See the module text."""
 
     latest: Round
@@ -41,14 +42,14 @@ class Note(BaseModel):
     """This node's result of the latest round."""
     complete: Round | None = None
     """The last round in which every voter had a result."""
-    unequal: list[Replica] = []
+    unequal: list[Replica] = field(default_factory=list)
     """The results of the last round in which they differed. A complete round with equal results clears them."""
     is_reading: bool = False
     can_read: bool = False
 
     def encode(self) -> bytes:
         """A checksum and JSON. Without the checksum, a flipped bit could look like a replica that differs."""
-        text = self.model_dump_json().encode()
+        text = json.dumps(vars(self)).encode()
         return b"%08x %s" % (crc32(text), text)
 
     @classmethod
@@ -58,7 +59,19 @@ class Note(BaseModel):
         if int(checksum, 16) != crc32(text):
             msg = "its checksum is wrong"
             raise ValueError(msg)
-        return cls.model_validate_json(text)
+        try:
+            found = json.loads(text)
+            return cls(
+                _round(*found["latest"]),
+                _replica(*found["own"]) if found["own"] else None,
+                _round(*found["complete"]) if found["complete"] else None,
+                [_replica(*each) for each in found["unequal"]],
+                bool(found["is_reading"]),
+                bool(found["can_read"]),
+            )
+        except (KeyError, TypeError, OverflowError, RecursionError) as error:
+            msg = f"it has another form: {error!r}"
+            raise ValueError(msg) from error
 
     @property
     def incomplete(self) -> int:
@@ -87,6 +100,14 @@ class Note(BaseModel):
         for replica in self.unequal:
             by_hash.setdefault(replica.state_hash, []).append(replica.node_id)
         return sorted(by_hash.values(), key=len, reverse=True)
+
+
+def _round(number: int, applied_index: int, began_ms: int) -> Round:
+    return Round(int(number), int(applied_index), int(began_ms))
+
+
+def _replica(node_id: int, incarnation: int, state_hash: str) -> Replica:
+    return Replica(int(node_id), int(incarnation), str(state_hash))
 
 
 def _seated(replicas: Iterable[Replica], members: Configuration) -> list[Replica]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.space import Fullness
@@ -20,10 +20,14 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.app._damage import Damage
-    from kvorum.app.node import Node
+    from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
     from kvorum.core.ports import View
+    from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.engines import Engine
+    from kvorum.storage.free_space import FreeSpace
+    from kvorum.storage.staging import StagedStores
+    from kvorum.storage.wal.segmented_log import SegmentedLog
 
 SLICE_S: Final = 0.0005
 """How long the scan holds the event loop at a time."""
@@ -31,9 +35,19 @@ SLICE_S: Final = 0.0005
 STEP_ROWS: Final = 4
 """Rows between two looks at the clock. They are few, because a row may have a megabyte."""
 
-PAUSE_FACTOR: Final = 9
+PAUSE_FACTOR: Final = 6
 PAUSE_S_MAX: Final = 5.0
 """A pause is this many times as long as the work before it. So a slow disk or processor slows the scan down too."""
+
+
+class Parts(Protocol):
+    """What `Reader` needs of a node."""
+
+    consensus: Consensus
+    directory: DataDirectory
+    stores: StagedStores
+    log: SegmentedLog
+    space: FreeSpace
 
 
 class _GaveWayError(KvorumError):
@@ -52,7 +66,7 @@ def _read_rows(view: View) -> Generator[tuple[Index, str] | None, None, None]:
 class Reader:
     """Does one reading at a time."""
 
-    def __init__(self, node: Node, damage: Damage, logger: FilteringBoundLogger) -> None:
+    def __init__(self, node: Parts, damage: Damage, logger: FilteringBoundLogger) -> None:
         self._node = node
         self._damage = damage
         self._logger = logger
@@ -83,7 +97,7 @@ class Reader:
             self._logger.info("this node leaves a scan out", reason=obstacle)
             return
         self._store = self._node.directory.state_path
-        steps = _read_rows(cast("Engine", self._node.engine).uncached_snapshot())
+        steps = _read_rows(cast("Engine", self._node.stores.engine).uncached_snapshot())
         self._task = asyncio.get_running_loop().create_task(self._read(steps, on_hash))
 
     async def ended(self) -> None:

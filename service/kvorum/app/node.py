@@ -127,6 +127,7 @@ class Node:
     _declared: DeclaredAccess | None = None
     _restoring: Restoring | None = None
     _scan: Scan | None = None
+    _store_stuck_since: float | None = None
     is_awaited = False
     """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
@@ -175,7 +176,6 @@ class Node:
             self._open_files(undo)
             undo.pop_all()
         self._connect_parts()
-        self._damage = Damage(settings, self.directory, self.consensus, self._logger)
         self._volume = VolumeWatch(self.space, self._headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
@@ -191,7 +191,6 @@ class Node:
         self._followers: list[Follower] = []
         self._flushing: asyncio.Future[None] | None = None
         self._space_timer: asyncio.TimerHandle | None = None
-        self._store_stuck_since: float | None = None
 
     def _connect_parts(self) -> None:
         """Make what stands between the files and the ports."""
@@ -237,6 +236,7 @@ class Node:
         )
         self.server.edge.cache = self.cache
         self.consensus.health.on_aside = self.server.step_aside
+        self._damage = Damage(settings, self.directory, self.consensus, self._logger)
 
     def _open_files(self, undo: ExitStack) -> None:
         """Open data directory, store and log; ``undo`` closes them again if a later one fails."""
@@ -297,9 +297,10 @@ class Node:
     def _store_statistics(self) -> EngineStatistics:
         """The engine's statistics, with the number of keys that clients see."""
         figures = self.engine.statistics()
+        keys = figures.keys
         with self._damage.tolerated():
-            return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
-        return figures
+            keys = self.executor.estimate_live_keys(figures.keys)
+        return replace(figures, keys=keys)
 
     def _status_of_data(self) -> dict[str, object]:
         """Where the data has come from, and whether it is sound."""
@@ -636,8 +637,10 @@ class Node:
                 done()
             elif isinstance(error, OutOfSpaceError):
                 self.consensus.applier.flush_refused()
-            else:
+            elif self._damage.notice(error):
                 self.consensus.applier.flush_failed(error)
+            else:
+                self._fail(error)
 
         self._flushing = self._loop.run_in_executor(None, self.engine.flush)
         self._flushing.add_done_callback(finished)
@@ -670,7 +673,7 @@ class Node:
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
-        if self._damage.notice(error) and self.links is not None:
+        if self._damage.notice(error) and not self.consensus.standing.is_sole_voter:
             return  # its peers may need its vote
         if isinstance(error, (StorageFailedError, AssertionError)):
             self.end(error)

@@ -123,17 +123,17 @@ class Health:
             return
         self._await_answers(now, step_s)
         self._carry_out(now, self._judge.judge(now, self._facts(now)))
-        if standing.damage and self._may_be_spared():
-            standing.spared_until = now + SPARED_S
+        self._spare_if_damaged(now)
         if now >= self._ask_at:
             self._ask(now)
 
-    def _may_be_spared(self) -> bool:
-        """Whether this node stands aside, or has just started and cannot know yet."""
+    def _spare_if_damaged(self, now: float) -> None:
+        """Keep a damaged node unready while it stands aside, or has just started and cannot know yet."""
         standing, consensus = self._standing, self._consensus
         has_just_started = consensus.manager.leader_changes_total == 0
         could_step_aside = len(self._others()) >= standing.members.quorum
-        return standing.verdict.aside or (has_just_started and could_step_aside)
+        if standing.damage and (standing.verdict.aside or (has_just_started and could_step_aside)):
+            standing.spared_until = now + SPARED_S
 
     def _await_answers(self, now: float, step_s: float) -> None:
         has_had_leader = self._consensus.manager.leader_changes_total > 0

@@ -152,17 +152,17 @@ class RoutingManager:
         pending.refused(Refusal(ErrorCode.UNAVAILABLE, text))
         return False
 
+    def _refusal_of_local_reads(self) -> Refusal | None:
+        if not self._standing.is_leader and not self.settings.allow_stale_reads:
+            return Refusal(ErrorCode.STALE, "local reads on a follower are switched off (allow_stale_reads = false)")
+        return self._standing.gone() if self._standing.is_stuck else None
+
     def _read_local(self, pending: PendingRead, received: float, deadline: float) -> bool:
         standing, settings = self._standing, self.settings
         if standing.only_reads:
             return self._read_on_full_disk(pending)
-        if not standing.is_leader and not settings.allow_stale_reads:
-            pending.refused(
-                Refusal(ErrorCode.STALE, "local reads on a follower are switched off (allow_stale_reads = false)")
-            )
-            return False
-        if standing.is_stuck:
-            pending.refused(standing.gone())
+        if (refusal := self._refusal_of_local_reads()) is not None:
+            pending.refused(refusal)
             return False
         age = self._status.contact_age_s()
         if age > settings.max_staleness_s:

@@ -13,7 +13,7 @@ BUGS: Final = (
         "sick leader stays",
         0,
         "A leader knows that it is slow, and never hands over.",
-        (edit(f"{_JUDGE}.judge", ("is_due = ails", "is_due = False")),),
+        (edit(f"{_JUDGE}._judge_symptoms", ("is_due = ails", "is_due = False")),),
         kinds=("sick leader",),
     ),
     Bug(
@@ -34,7 +34,7 @@ BUGS: Final = (
         "sick for good",
         0,
         "A node that has recovered never returns.",
-        (edit(f"{_JUDGE}.judge", ("now >= self._sick_until", "False")),),
+        (edit(f"{_JUDGE}._judge_symptoms", ("now >= self._sick_until", "False")),),
         kinds=("sick follower",),
     ),
     Bug(

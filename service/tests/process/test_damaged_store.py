@@ -33,6 +33,7 @@ async def overwrite(cluster, number):
 
 
 async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emptied(make_cluster, tmp_path):
+    """The mark outlasts a kill, and `status` and `check` report it."""
     cluster = make_cluster(patient=False)
     await cluster.serve()
     await fill(cluster)
@@ -62,6 +63,7 @@ async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emp
 @pytest.mark.extended
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 async def test_two_nodes_that_cannot_apply_still_vote_and_are_replaced_in_turn(make_cluster, algorithm):
+    """The healthy node takes writes with their votes, and fills their empty directories."""
     cluster = make_cluster(settings=f'[consensus]\nalgorithm = "{algorithm}"', patient=False)
     leader = await cluster.serve()
     await fill(cluster)
@@ -90,6 +92,7 @@ async def test_two_nodes_that_cannot_apply_still_vote_and_are_replaced_in_turn(m
 
 @pytest.mark.extended
 async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_mark_away(make_cluster):
+    """A `get` meets the damage. Later the node falls behind the others' logs."""
     cluster = make_cluster(patient=False)
     await cluster.serve()
     await fill(cluster)
@@ -115,6 +118,7 @@ async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_ma
 
 @pytest.mark.extended
 async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
+    """RocksDB refuses all writes afterwards."""
     cluster = make_cluster(patient=False)
     await cluster.serve()
     await fill(cluster)

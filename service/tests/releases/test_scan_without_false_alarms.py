@@ -103,6 +103,7 @@ async def remove_member(cluster):
 @pytest.mark.extended
 @pytest.mark.timeout(900)
 async def test_scans_complete_and_raise_no_false_alarm(make_cluster):
+    """After each event, a new scan is complete on all nodes."""
     settings = "[mvcc]\nretention_seconds = 2\n[consensus]\nelection_timeout_ms = 3000\n"
     cluster = make_cluster(3, settings)
     for node in cluster.nodes:

@@ -58,6 +58,9 @@ def head_start(node_id: NodeId) -> float:
 class Applier:
     """One queue of committed groups in front of one state machine."""
 
+    _is_stuck = False
+    """The store has failed, and `survives` has said that the node lives on. Nothing is applied until `restart`."""
+
     def __init__(
         self,
         state: StateMachine,
@@ -112,8 +115,6 @@ class Applier:
         self.has_space = True
         """False from a write or a flush that met a full disk until one succeeds."""
         self.survives: Callable[[BaseException], bool] = lambda _: False
-        """Whether the node lives on after this error of the store. Nothing is applied then until `restart`."""
-        self._is_stuck = False
         self.stalled = False
         self.stalls_total = 0
         self.flushes_total = 0
@@ -196,6 +197,8 @@ class Applier:
         self._stops = [stop for stop in self._stops if stop[1] is not reached]
 
     def _split_at_stop(self) -> None:
+        if not self._stops:
+            return
         batch, index = self._queue[0], self._stops[0][0]
         first, last = batch.entries[0].index, batch.entries[-1].index
         if first <= index < last:
@@ -214,8 +217,7 @@ class Applier:
             return
         started = self._clock()
         if self._steps is None:
-            if self._stops:
-                self._split_at_stop()
+            self._split_at_stop()
             self._steps = self._state.apply(self._queue[0].entries)
         entries = self._queue[0].entries
         try:
@@ -224,27 +226,31 @@ class Applier:
             self._refused(entries, error)
             return
         if outcomes is not None:
-            self._steps = None
-            self.stalled = self._write_refused = False
-            if not self.has_space:
-                self._look_at_space()
-            self._queue.popleft()
-            if len(outcomes) < len(entries):
-                self._queue.appendleft(EntryBatch(entries[len(outcomes) :]))
-                entries = entries[: len(outcomes)]
-            self.histogram.observe(self._clock() - started)
-            self._note_unflushed(entries)
-            while self._stops and self._stops[0][0] <= self._state.applied_index:
-                self._stops.pop(0)[1]()
-            # What the outcomes set off comes back here through `pump`; the next group waits for its own turn.
-            self._slicing = True
-            try:
-                self._on_applied(entries, outcomes)
-            finally:
-                self._slicing = False
+            self._finish(entries, outcomes, started)
         if self._queue and not self._scheduled:
             self._scheduled = True
             self._loop.call_soon(self._resume)
+
+    def _finish(self, entries: Sequence[Entry], outcomes: list[Applied | Refusal | None], started: float) -> None:
+        """The store shows the group at the head, or its first entries."""
+        self._steps = None
+        self.stalled = self._write_refused = False
+        if not self.has_space:
+            self._look_at_space()
+        self._queue.popleft()
+        if len(outcomes) < len(entries):
+            self._queue.appendleft(EntryBatch(entries[len(outcomes) :]))
+            entries = entries[: len(outcomes)]
+        self.histogram.observe(self._clock() - started)
+        self._note_unflushed(entries)
+        while self._stops and self._stops[0][0] <= self._state.applied_index:
+            self._stops.pop(0)[1]()
+        # What the outcomes set off comes back here through `pump`; the next group waits for its own turn.
+        self._slicing = True
+        try:
+            self._on_applied(entries, outcomes)
+        finally:
+            self._slicing = False
 
     def _refused(self, entries: Sequence[Entry], error: Exception) -> None:
         if isinstance(error, WriteStalledError):

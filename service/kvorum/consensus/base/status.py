@@ -134,7 +134,6 @@ class Status:
         caught_up = machine is not None and (
             standing.may_serve if standing.is_leader else standing.leader is not None and self._caught_up()
         )
-        is_spared = standing.damage is not None and self._clock() < standing.spared_until
         return [
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
             ("leader", self._knows_live_leader() and self._reaches_leader()),
@@ -143,8 +142,13 @@ class Status:
             ("disk_space", standing.has_space),
             ("log_writable", standing.is_participating),
             ("serving", standing.takes_requests and not standing.stops_soon),
-            *([("undamaged", False)] if is_spared else []),
+            *self._damage_check(),
         ]
+
+    def _damage_check(self) -> list[tuple[str, bool]]:
+        """Listed only while it fails: a damaged node is ready if the other nodes need it."""
+        is_spared = self._standing.damage is not None and self._clock() < self._standing.spared_until
+        return [("undamaged", False)] if is_spared else []
 
     def _caught_up(self) -> bool:
         """Applied reaches what the leader itself said to be committed, but for what is under way."""

@@ -139,6 +139,9 @@ class Judge:
         self._note_office(now, facts)
         if facts.failure == Sickness.DAMAGED:
             return self._judge_damaged(now, facts)
+        return self._judge_symptoms(now, facts)
+
+    def _judge_symptoms(self, now: float, facts: Facts) -> Verdict:
         symptom = _symptom(facts)
         if symptom is not None:
             self._note_symptom(now, symptom)

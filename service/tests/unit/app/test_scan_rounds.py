@@ -34,12 +34,14 @@ def notes(hashes, scan=FIRST):
     ],
 )
 def test_results_are_compared(hashes, is_complete, groups):
+    """A missing result is neither a difference nor a success."""
     own, *others = notes(hashes)
     own.compare(others, members(1, 1, 1))
     assert (own.complete == FIRST, own.groups()) == (is_complete, groups)
 
 
 def test_results_of_another_round_or_a_replaced_directory_do_not_count():
+    """Their hashes are those of other states."""
     own, _, replaced = notes("a-b")
     own.compare([notes("-c", SECOND)[1], replaced], members(1, 1, 2))
     assert (own.complete, own.groups()) == (None, [])
@@ -49,6 +51,7 @@ def test_results_of_another_round_or_a_replaced_directory_do_not_count():
     ("hashes", "incarnation", "stays"), [("cc-", 1, True), ("c-d", 1, True), ("ccc", 1, False), ("---", 2, False)]
 )
 def test_difference_stays_until_a_complete_scan_or_a_new_volume(hashes, incarnation, stays):
+    """A scan that lacks a node neither ends nor shortens the report."""
     before, *others = notes("aab")
     before.compare(others, members(1, 1, 1))
     own, *others = notes(hashes, SECOND)
@@ -58,6 +61,7 @@ def test_difference_stays_until_a_complete_scan_or_a_new_volume(hashes, incarnat
 
 
 def test_note_with_a_flipped_bit_is_refused():
+    """A changed hash would be a false alarm."""
     with pytest.raises(ValueError, match="checksum"):
         Note.decode(notes("b")[0].encode().replace(b'"b"', b'"c"'))
 
@@ -106,6 +110,7 @@ class LoneNode:
 
 @pytest.mark.parametrize("hours", [5, 20, 100])
 async def test_restarts_neither_prevent_a_scan_nor_start_one(tmp_path, hours):
+    """The schedule is the same however long a process lives."""
     node = LoneNode(tmp_path / "scan")
     for _ in range(100 // hours):
         await node.live(hours)
@@ -113,6 +118,7 @@ async def test_restarts_neither_prevent_a_scan_nor_start_one(tmp_path, hours):
 
 
 async def test_interrupted_scan_is_repeated_within_hours(tmp_path):
+    """So a restart at the same hour of each day does not meet every scan."""
     node = LoneNode(tmp_path / "scan")
     node.finishes = False
     await node.live(24)
@@ -122,6 +128,7 @@ async def test_interrupted_scan_is_repeated_within_hours(tmp_path):
 
 
 async def test_clock_that_was_years_ahead_puts_no_scan_off(tmp_path):
+    """The stored date of the last scan lies in the future."""
     node = LoneNode(tmp_path / "scan")
     node.clock_error_s = 10**8
     await node.live(30)

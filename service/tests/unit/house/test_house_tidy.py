@@ -50,6 +50,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/backends/_messages/topics.py",
         # A cache keeps each sweep in the background until it ends; the next write meets the sweep's errors too.
         "client/kvorum_client/backends/_caches/durable/sweeper.py",
+        # A node that stops waits for its scan.
+        "service/kvorum/app/_scan_reader.py",
         # A simulated history awaits or cancels each of its programs and calls.
         "service/kvorum_sim/cache/episodes.py",
         "service/kvorum_sim/cache/programs.py",

@@ -50,6 +50,7 @@ async def test_follower_reports_itself_and_no_other_node():
 
 
 async def test_event_of_a_damaged_node_has_the_commands_that_replace_its_volume():
+    """The leader names the pod and the claim of its peer."""
     node = Reporter()
     assert await node.sees({1: {"sickness": "damaged", "aside": True}}) == ["NodeDamaged"]
     delete = f"kubectl -n {POD.namespace} delete"
