@@ -75,6 +75,8 @@ async def only_the_intact_node_ends_the_wait(world, wanted):
 @pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("leader", [INTACT, BEHIND], ids=["forgets writes", "forgets a vote too"])
 def test_restarted_node_elects_nobody_with_an_older_copy(world, leader):
+    """The node says for whom it waits, and no write is lost."""
+
     async def story():
         await settled(world)
         copy = await outgrown_copy(world, REVERTED)
@@ -125,6 +127,8 @@ def test_longer_copy_that_ends_in_replaced_entries_is_noticed(world):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_copy_that_has_caught_up_with_the_note_alone_stays_a_suspect(world, restarts):
+    """The copy had acknowledged more than the note says."""
+
     async def story():
         await settled(world)
         copy = await outgrown_copy(world, REVERTED)
@@ -167,6 +171,8 @@ def hide_log_end(manager):
 
 
 def test_peer_is_a_suspect_until_it_has_shown_its_log(world):
+    """A vote may arrive although the frame before it was dropped."""
+
     async def story():
         await settled(world)
         wanted = await revert(world, await outgrown_copy(world, REVERTED))
@@ -178,6 +184,8 @@ def test_peer_is_a_suspect_until_it_has_shown_its_log(world):
 
 
 def test_healthy_peer_that_shows_its_log_after_its_answer_is_asked_again(world):
+    """The election does not wait for its timeout."""
+
     async def story():
         await settled(world)
         await asyncio.sleep(REPORTED_S + NOTED_S)
@@ -197,6 +205,8 @@ def test_healthy_peer_that_shows_its_log_after_its_answer_is_asked_again(world):
 
 
 def test_restarted_leader_tells_a_late_copy_that_it_is_one(world):
+    """The copy starts after the election, and catches up as a learner."""
+
     async def story():
         await settled(world)
         wanted = await revert(world, await outgrown_copy(world, REVERTED))
@@ -214,6 +224,8 @@ def test_restarted_leader_tells_a_late_copy_that_it_is_one(world):
 @pytest.mark.extended(after=2)
 @pytest.mark.parametrize("order", list(permutations(range(3))), ids=str)
 def test_cluster_starts_with_the_newest_of_three_reverted_volumes(world, order):
+    """The newest volume suspects both others, so all voters must agree."""
+
     async def story():
         await settled(world)
         copies, wanted = {}, {}
@@ -249,6 +261,7 @@ def test_notes_beyond_every_log_stop_no_election(world):
 @pytest.mark.extended(after=2)
 @pytest.mark.parametrize("absent", [1, 2, 0])
 def test_any_two_nodes_elect_at_once_after_a_power_cut_that_takes_commits_from_the_leader(world, absent, monkeypatch):
+    """The followers have committed entries that the slow disk of the leader lacks."""
     monkeypatch.setattr("kvorum.consensus.promises.NOTE_S", 0)
 
     async def story():

@@ -34,6 +34,7 @@ def read(directory):
 
 
 def test_next_process_reads_the_last_notes(directory):
+    """Closing waits for the last write."""
     assert read(directory) == ()
 
     write(directory, NOTES[:1], NOTES[1:], NOTES)
@@ -42,6 +43,7 @@ def test_next_process_reads_the_last_notes(directory):
 
 
 def test_notes_of_another_cluster_do_not_count(directory):
+    """A relocated directory gets a new cluster id."""
     write(directory, NOTES)
     directory.set_cluster_id(None)
     directory.set_cluster_id(b"d" * 16)
@@ -50,6 +52,7 @@ def test_notes_of_another_cluster_do_not_count(directory):
 
 
 def test_damaged_file_gives_no_notes(directory):
+    """A wrong note could make a healthy cluster wait."""
     write(directory, NOTES)
     path = directory.path / "peers.json"
     whole = path.read_bytes().rstrip()
@@ -61,6 +64,7 @@ def test_damaged_file_gives_no_notes(directory):
 
 
 def test_file_that_cannot_be_written_is_reported_once(directory):
+    """The node tries again every few seconds, which must not flood its log."""
     (directory.path / "peers.json").mkdir()
 
     assert [call.method_name for call in write(directory, NOTES[:1], NOTES)] == ["warning"]
