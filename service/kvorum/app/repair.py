@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kvorum.core.snapshot import Manifest
+    from kvorum.storage.wal.recovery import Recovery
 
 
 def drop_last_group(path: Path) -> tuple[str, ...]:
@@ -39,7 +40,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
         directory = DataDirectory.open(path)
         stack.callback(directory.close)
 
-        def opened(installed: Manifest | None) -> SegmentedLog:
+        def opened(installed: Manifest | None, recovery: Recovery | None = None) -> SegmentedLog:
             log = SegmentedLog.open(
                 directory.log_path,
                 run_on_loop=lambda _: None,
@@ -47,16 +48,16 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
                 segment_bytes=COMMAND_SEGMENT_BYTES,
                 system=pinned(directory.pin),
                 installed=installed,
-                drop_last_group=True,
+                recovery=recovery,
             )
             stack.callback(log.close)
             return log
 
-        applied, found, _ = inspect_directory(directory, drop_last_group=True)
+        applied, found, recovery = inspect_directory(directory, drop_last_group=True)
         if directory.cluster_id is not None and not directory.joining:
             # A store that is ahead of the log is mended below. One that is behind its beginning cannot be.
             check_log_fits(found, min(applied, found.last_index), has_cluster=True)
-        log = opened(directory.installed)
+        log = opened(directory.installed, recovery)
         if applied > log.recovered.last_index and directory.cluster_id and log.recovered.configurations:
             # The store has applied what was cut, so the log continues after the store's last entry.
             term = log.recovered.hard_state.term

@@ -139,7 +139,6 @@ class SegmentedLog:
         segment_bytes: int = SEGMENT_BYTES,
         system: SystemCalls = REAL,
         installed: Manifest | None = None,
-        drop_last_group: bool = False,
         expendable_index: Index = 0,
         recovery: Recovery | None = None,
     ) -> SegmentedLog:
@@ -154,7 +153,6 @@ class SegmentedLog:
             system: The system calls; tests make them fail.
             installed: The snapshot that the store beside this log was installed from, if a crash may have come between
                 the two: a log that does not reach its base yet is reset to it.
-            drop_last_group: As in `recovery.recover`.
             expendable_index: The store holds the entries up to here durably. They are dropped if the disk is full.
             recovery: What `recovery.recover` has found, if the caller has read the directory already.
 
@@ -165,7 +163,7 @@ class SegmentedLog:
         Durable:
             Everything `recovered` says: the last good group was written again and synced.
         """
-        recovery = recovery or recover(directory, system, drop_last_group=drop_last_group)
+        recovery = recovery or recover(directory, system)
         writer = SegmentWriter(directory, segment_bytes, max(recovery.last_sequence, 1), system)
         try:
             _take_over(directory, recovery, writer, system)
@@ -183,7 +181,6 @@ class SegmentedLog:
                     segment_bytes=segment_bytes,
                     system=system,
                     installed=installed,
-                    drop_last_group=drop_last_group,
                 )
             if error.errno in _FULL:
                 msg += f"; it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
