@@ -73,9 +73,7 @@ UNKNOWN_METHOD: Final = "unknown"
 CLIENT_GONE: Final = "CLIENT_GONE"
 """Counted as the code of calls that were not carried out because their connection broke; never on the wire."""
 
-DAMAGED: Final = Refusal(
-    ErrorCode.INTERNAL, "the data of this node is damaged; use another node. kvorum status says what to do"
-)
+DAMAGED: Final = Refusal(ErrorCode.INTERNAL, "the data of this node is damaged; its log says what to do")
 
 DEFECT: Final = Refusal(
     ErrorCode.INTERNAL, "a defect in this node; see its log. The outcome is unknown; retry like TIMEOUT"
