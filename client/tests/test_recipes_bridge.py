@@ -5,6 +5,7 @@ import pytest
 
 import kvorum
 from kvorum_client.toolkit import Bridge, sleep
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
 @pytest.mark.parametrize("inline", [True, False])

@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
 async def until_places(db, count):

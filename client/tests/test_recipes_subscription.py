@@ -7,6 +7,7 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import subscription as module
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
 def follow(db, until, start="item", fail_at=None, name="log", **options):

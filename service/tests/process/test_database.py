@@ -16,7 +16,7 @@ import kvorum
 from kvorum_client._transactions.attempts import Attempts
 from tests.support import harness
 from tests.support.fork_server import run
-from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.support.programs import PYTHON
 
 if TYPE_CHECKING:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
+from types import SimpleNamespace
 
 import pytest
 
 import kvorum
+from kvorum.app import node as app_node
 from kvorum.consensus.base.settings import RetentionSettings
 from kvorum.consensus.base.standing import Silence
 from kvorum.core.codec import encode_operation
@@ -194,6 +197,15 @@ def test_file_opens_only_when_its_backlog_has_ended(tmp_path, monkeypatch):
     real_ns = time.time_ns
     monkeypatch.setattr(time, "time_ns", lambda: real_ns() + 2 * HOUR_MS * 10**6)
     monkeypatch.setattr("kvorum.app.node.ALONE_WAIT_S", 1.0)
+    until_current = app_node.Node._until_current
+
+    def until_current_by_polls(node):
+        """The wait's clock moves with each reading, so a pause of the machine does not look like a stuck node."""
+        loop = SimpleNamespace(time=itertools.count(step=app_node.ALONE_POLL_S).__next__)
+        parts = {name: getattr(node, name) for name in ("executor", "_embedded", "_is_current")}
+        return until_current(SimpleNamespace(_loop=loop, **parts))
+
+    monkeypatch.setattr(app_node.Node, "_until_current", until_current_by_polls)
     embedded = open_embedded(str(tmp_path))
     left = embedded._node.executor.lifetimes.deadlines
     asyncio.run(embedded.close())

@@ -12,6 +12,7 @@ import kvorum
 from kvorum.console.local import LocalSource, application
 from kvorum_client.database._aio.url import parse
 from tests.process.console_page import Page
+from tests.support.waiting import PATIENCE_S
 
 
 @contextlib.asynccontextmanager
@@ -19,6 +20,12 @@ async def console(url, *subspace):
     """As `kvorum console` serves it."""
     async with TestServer(application(LocalSource(replace(parse(url), path=subspace)))) as server:
         yield Page(str(server.make_url("/")))
+
+
+@pytest.fixture(autouse=True)
+def _patient_statuses(monkeypatch):
+    """The views of the cluster and of history ask for a status, which would get one second."""
+    monkeypatch.setattr("kvorum_client._base.times.QUESTION_S", PATIENCE_S)
 
 
 @pytest.fixture

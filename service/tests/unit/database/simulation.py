@@ -129,4 +129,5 @@ def simulated(story):
 
     test.__doc__ = story.__doc__
     test.__signature__ = inspect.Signature([*inspect.signature(story).parameters.values()][1:])
+    test.is_simulated = True
     return test

@@ -15,7 +15,7 @@ import kvorum
 from kvorum.core.expiry import CLOCK_STEP_MS
 from kvorum_client import toolkit
 from kvorum_client.database._aio import changes
-from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.support.waiting import until
 from tests.unit.database.paths import FINISHED, HANDED, LOOP, STORE, THREAD, Awaited, Route
 

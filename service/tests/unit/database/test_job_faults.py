@@ -12,6 +12,7 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
 

@@ -12,6 +12,7 @@ from typer.testing import CliRunner
 
 import kvorum
 from kvorum.cli.commands import app
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
 @pytest.fixture

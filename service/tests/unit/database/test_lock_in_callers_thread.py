@@ -16,7 +16,7 @@ from kvorum_client.database._aio import renewal
 from kvorum_client.database._aio.joining import Joining
 from kvorum_client.database._blocking.loop_thread import LoopThread, loop_thread
 from kvorum_client.observer import Observer
-from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.support.waiting import until
 
 

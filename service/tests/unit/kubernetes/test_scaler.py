@@ -233,13 +233,19 @@ async def test_scaler_whose_role_is_gone_stops_at_once(make, server, monkeypatch
 
 async def test_scaler_waits_for_its_removal_until_its_time_is_up(make, server, monkeypatch) -> None:
     """No quorum, no removal: it goes on saying that it leaves, and stops as a member before it is killed."""
-    monkeypatch.setattr(scaling, "LEAVE_S", 2.0)
     server.scale(2)
     pod = make()
     pod.cluster.grants = False
     await eventually(lambda: pod.scaler.status()["desired_replicas"] == 2)
 
-    assert await pod.scaler.stopping() is False
+    stopping = asyncio.create_task(pod.scaler.stopping())
+    await eventually(lambda: pod.cluster.leaving)
+    assert not stopping.done()
+    loop = asyncio.get_running_loop()
+    real_time = loop.time
+    monkeypatch.setattr(loop, "time", lambda: real_time() + scaling.LEAVE_S)
+
+    assert await stopping is False
     assert pod.cluster.leaving
     assert pod.scaler.status()["state"] == ScaleState.LEAVING
 

@@ -15,8 +15,8 @@ import pytest
 import structlog
 
 from kvorum.core.errors import StartupError
-from kvorum.observe.logging import configure_logging, stop_logging
-from tests.support.waiting import until
+from kvorum.observe.logging import _running, configure_logging, stop_logging
+from tests.support.waiting import PATIENCE_S, until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -24,7 +24,8 @@ if TYPE_CHECKING:
 
 
 @pytest.fixture(autouse=True)
-def _leave_no_trace() -> Iterator[None]:
+def _leave_no_trace(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    monkeypatch.setattr("kvorum.observe.logging.CLOSE_S", PATIENCE_S)
     root = logging.getLogger()
     handlers, level = list(root.handlers), root.level
     yield
@@ -145,8 +146,11 @@ def test_logging_ends_although_nobody_reads(monkeypatch: pytest.MonkeyPatch, tmp
     for number in range(10):
         structlog.get_logger().info(str(number))
         until(lambda number=number: (tmp_path / "kvorum.log").read_text().count("\n") > number)
+    handlers = [handler for _, writer in _running for handler in writer.handlers]
     stop_logging()
     stream.released.set()
+    for handler in handlers:  # on a busy machine, the file's writer is given up too
+        handler.close()
 
     assert len((tmp_path / "kvorum.log").read_text().splitlines()) == 10
 

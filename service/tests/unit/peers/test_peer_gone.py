@@ -81,6 +81,12 @@ class Pair:
         await eventually(lambda: self.nodes[0].statistics()[1]["dials_failed"] >= count)
 
 
+async def finish_accepting():
+    """A server of asyncio leaks the connection that it is accepting when it closes. Accepting takes a few turns."""
+    for _ in range(10):
+        await asyncio.sleep(0)
+
+
 @pytest.fixture
 async def pair():
     pair = Pair()
@@ -91,8 +97,13 @@ async def pair():
         node.set_peers({number: f"127.0.0.1:{proxy.port}" for number, proxy in enumerate(pair.proxies)})
     await pair.linked(1)
     yield pair
-    for node, proxy in zip(pair.nodes, pair.proxies, strict=True):
+    for proxy in pair.proxies:
+        proxy.holds = True
+    await finish_accepting()
+    for node in pair.nodes:
         await node.stop()
+    await finish_accepting()
+    for proxy in pair.proxies:
         proxy.server.close()
         proxy.reset()
 

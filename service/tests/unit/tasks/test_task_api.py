@@ -17,6 +17,7 @@ import kvorum
 from kvorum_client.tasks._logging import failures
 from kvorum_client.tasks._stored import store
 from kvorum_client.toolkit import on_loop
+from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
 @pytest.fixture

@@ -44,6 +44,7 @@ class Running:
         (self.port,) = find_free_ports(1)
         self._make = lambda: make_edge(port=self.port, **settings)
         self._factory = factory
+        self.grace_s = 0.5
         self._thread = threading.Thread(target=self._run)
 
     def __enter__(self) -> Self:
@@ -70,7 +71,7 @@ class Running:
         self.server = self.edge.server
         self._ready.set()
         await self._done.wait()
-        await self.server.stop(0.5)
+        await self.server.stop(self.grace_s)
 
     def on_loop(self, callback) -> None:
         self.loop.call_soon_threadsafe(callback)
@@ -88,6 +89,7 @@ class Running:
             self.port,
             proto_factory=TCyBinaryProtocolFactory(),
             trans_factory=TCyBufferedTransportFactory(),
+            timeout=PATIENCE_S * 1000,
         )
 
 
@@ -322,8 +324,9 @@ def test_server_full_table_makes_room_only_for_long_idle_ones(running, wire) -> 
     assert (1, 1) == (node.server.connections_displaced, node.server.connections_refused)
 
 
-def test_server_full_table_says_why_and_does_no_call(running, wire) -> None:
+def test_server_full_table_says_why_and_does_no_call(running, wire, monkeypatch) -> None:
     """A write behind the question is dropped. Many refusals make one line of the log."""
+    monkeypatch.setattr("kvorum.thrift._overflow.WAIT_S", PATIENCE_S)
     node = running(connections_max=1)
     node.server.edge.clock = lambda: node.edge.now
     node.server._log = log = CapturingLogger()
@@ -335,7 +338,8 @@ def test_server_full_table_says_why_and_does_no_call(running, wire) -> None:
                 assert b"its limit of 1 connections" in line.recv(1000)
 
     assert not node.edge.routing.writes
-    assert [call.kwargs["most_from"] for call in log.calls] == [{"127.0.0.1": 1}]
+    of_the_limit = [call for call in log.calls if "limit of connections" in call.args[0]]  # a timer logs too
+    assert [call.kwargs["most_from"] for call in of_the_limit] == [{"127.0.0.1": 1}]
 
 
 def test_server_address_with_most_connections_keeps_nobody_out(running, wire) -> None:
@@ -358,6 +362,7 @@ def test_server_address_with_most_connections_keeps_nobody_out(running, wire) ->
 def test_server_stop_answers_what_is_in_flight(running, wire) -> None:
     """A write under way when the server stops is answered; new connections are not taken."""
     node = running()
+    node.grace_s = PATIENCE_S
     node.edge.routing.hold_writes = True
     with node.connect() as line:
         line.sendall(wire.message("setKey", 1, key=b"k", value=b"v"))
