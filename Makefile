@@ -376,11 +376,12 @@ raftos: $(READY) ## install a consensus algorithm that loses data, to try it: kv
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps raftos==0.2.6 msgpack
 	@$(BIN)/python -c 'import raftos'
 
+# venv writes `activate` last, so an environment without that file was interrupted.
 define create_venv
 @test -n "$(PYTHON)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
 @$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
 @$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
-@test -x $(BIN)/python || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
+@test -x $(BIN)/python && test -f $(BIN)/activate || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
 endef
 
 $(SERVER_READY): pyproject.toml $(LOCK)

@@ -106,6 +106,46 @@ def programs(tmp_path):
     return StandIns(tmp_path)
 
 
+def installs(programs, *goals):
+    """What make has pip install for these goals: "server" or "all", in their order."""
+    programs.record.write_text("")
+    programs.make("READY=.venv/.ready", "PYTHON=true", "USE_UV=", *goals)
+    calls = [call for call in programs.calls("python") if ".lock" in call]
+    return ["server" if call.endswith(".[server]") else "all" for call in calls]
+
+
+@pytest.mark.parametrize(
+    ("commands", "expected"),
+    [
+        (["demo", "demo", "install", "demo"], [["server"], [], ["all"], []]),
+        (["install", "demo"], [["all"], []]),
+        (["-j2 demo install"], [["all"]]),
+    ],
+)
+def test_demo_and_install_work_in_any_order(programs, commands, expected):
+    """The demo's small installation never passes for the whole one."""
+    programs.add(".venv/bin/python")
+    programs.add(".venv/bin/kvorum")
+
+    assert [installs(programs, *command.split()) for command in commands] == expected
+
+
+@pytest.mark.parametrize(("goal", "expected"), [("demo", "server"), ("install", "all")])
+def test_failed_installation_is_repeated(programs, goal, expected):
+    """pip may have been interrupted, or may have lost the network."""
+    programs.add(".venv/bin/python", does="exit 1")
+
+    assert installs(programs, goal) + installs(programs, goal) == [expected, expected]
+
+
+@pytest.mark.parametrize("goal", ["demo", "install"])
+def test_half_built_environment_is_completed(programs, goal):
+    """An interrupted `python -m venv` leaves a Python without pip."""
+    programs.add(".venv/bin/python")
+
+    assert "building .venv" in programs.make("READY=.venv/.ready", "PYTHON=true", "USE_UV=", goal).stdout
+
+
 def test_make_test_runs_no_scenario(programs):
     """Not even if the shell has the variable that asks for them."""
     programs.add(".venv/bin/pytest", does='echo "${KVORUM_E2E-unset}"')
