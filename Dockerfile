@@ -2,7 +2,7 @@
 #
 #   docker build -t kvorum:dev .
 #
-# Another target adds raftos and aiorocksdb, on base images of Debian (docs/operations/raftos.md):
+# Another target adds raftos and aiorocksdb, on Debian base images with Python's headers (docs/operations/raftos.md):
 #
 #   docker build --target raftos-aiorocksdb -t kvorum:raftos-aiorocksdb .
 #

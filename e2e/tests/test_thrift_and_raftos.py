@@ -46,6 +46,7 @@ def get_set(release, *arguments):
 
 
 def test_plain_client_gets_only_its_prefix_of_the_default_cluster(release):
+    """The refusal of another key says how to grant it."""
     release.install({"closed": True})  # the chart's default, which other scenarios turn off
 
     follow(page("thrift.md").partition("## On Kubernetes")[2].replace("kvorum:dev", release.image))
@@ -56,6 +57,7 @@ def test_plain_client_gets_only_its_prefix_of_the_default_cluster(release):
 
 @pytest.mark.timeout(2400)
 def test_raftos_and_aiorocksdb_outlive_their_leader_and_say_that_they_cannot_scale(namespace, raftos_image):
+    """The page's commands print what it shows. The value also outlives a scale-up that is taken back."""
     release, text = Release(namespace, raftos_image), page("operations/raftos.md")
     if raftos_image != IMAGE:
         repository, _, tag = raftos_image.rpartition(":")

@@ -11,6 +11,7 @@ VALUES = (CHART / "values-raftos-aiorocksdb.yaml").read_text(encoding="utf-8")
 
 
 def test_notes_warn_of_raftos_and_do_not_offer_to_scale_it():
+    """The notes of a default installation still offer to scale."""
     usual, with_raftos = notes(), notes(file=VALUES)
 
     assert "WARNING: raftos can lose acknowledged writes" in with_raftos
@@ -20,6 +21,7 @@ def test_notes_warn_of_raftos_and_do_not_offer_to_scale_it():
 
 
 def test_tag_names_a_target_that_is_not_the_default():
+    """A build without a target ends with the image that has neither package."""
     lines = (ROOT / "Dockerfile").read_text(encoding="utf-8").splitlines()
 
     assert f"FROM run AS {yaml.safe_load(VALUES)['image']['tag']}" in lines

@@ -26,15 +26,18 @@ def local_commands(node):
 
 
 def test_page_shows_the_example_as_it_is():
+    """Only the file's docstring is left out."""
     (shown,) = code(PAGE, "py")
     assert (DOCS / "thrift/get_set.py").read_text(encoding="utf-8").partition("\n\n")[2] == shown
 
 
 async def test_example_works_on_an_open_node(make_cluster, reader):
+    """No grant is needed."""
     reader.follow(local_commands(await make_cluster(1).alone().serve()))
 
 
 def test_refusal_of_a_closed_node_leads_to_the_grants_that_help(tmp_path, reader):
+    """They are the grants that the page gives on Kubernetes."""
     with LocalCluster(tmp_path / "nodes", size=1, settings="[cluster]\nform_closed = true\n") as cluster:
         cluster.start()
         node = cluster.leader(PATIENCE_S)
