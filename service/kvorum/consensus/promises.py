@@ -110,11 +110,13 @@ class Promises:
         voters = set(members.voters)
         absent = voters - self._contacts.reachable(now)
         copies = (voters - absent) & (self.doubted | self.suspects.on_older_copies)
-        if not copies or not absent or len(voters - absent - copies) >= members.quorum:
+        needed = members.quorum - len(voters - absent - copies)
+        if not copies or not absent or needed <= 0:
             return ""
+        awaited = f"any {needed} of {_named(absent)}" if needed < len(absent) else _named(absent)
         return (
-            f"{_named(absent)}, because the data of {_named(copies)} are an older copy, which may lack acknowledged "
-            f"writes. Start {_named(absent)}. If that is impossible for good, follow "
+            f"{awaited}, because the data of {_named(copies)} are an older copy, which may lack acknowledged "
+            f"writes. Start {awaited}. If that is impossible for good, follow "
             "docs/operations/recover.md#a-volume-was-reverted"
         )
 

@@ -99,6 +99,24 @@ def test_restarted_node_elects_nobody_with_an_older_copy(world, leader):
     world.run(story())
 
 
+def test_five_nodes_wait_for_only_one_of_two_absent_nodes():
+    """An operator who has lost one of the two must not be sent to a recovery that loses writes."""
+    world = World(0, nodes=5)
+
+    async def story():
+        await settled(world)
+        copy = await outgrown_copy(world, REVERTED)
+        crash_all(world)
+        world.restore(REVERTED, copy)
+        waiting, *_ = map(world.start, (0, 1, 2))
+        await asyncio.sleep(SOME_ELECTIONS_S)
+        assert "Start any 1 of node 3 and node 4." in waiting.cluster.status()["waits_for"]
+        world.start(4)
+        await serving(world)
+
+    world.run(story())
+
+
 def test_longer_copy_that_ends_in_replaced_entries_is_noticed(world):
     """The copy also knows the newest term. Only the term of its last entry gives it away."""
 
