@@ -63,7 +63,7 @@ class Damage:
         """The store to which the mark belongs."""
         self._is_durable = True
         consensus.applier.survives = self._survives_without_applying
-        consensus.upkeep.is_damage = consensus.snapshots.is_damage = self.notice
+        consensus.upkeep.is_damage = consensus.snapshots.is_damage = consensus.timekeeper.is_damage = self.notice
         if (cause := self._read()) is not None:
             self._announce(cause)
 

@@ -678,6 +678,10 @@ class Node:
         if isinstance(error, (StorageFailedError, AssertionError)):
             self.end(error)
 
+    def notice_damage(self, error: BaseException) -> bool:
+        """Whether damage has caused the error of a read. If so, the store is marked."""
+        return self._damage.notice(error)
+
     def end(self, error: BaseException) -> None:
         """End the node. If damage is the cause, the next start knows it."""
         self._damage.notice(error)

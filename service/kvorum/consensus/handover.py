@@ -52,7 +52,9 @@ class Handover:
         self._logger.info("leadership handed over" if taken else "no voter has taken over", leader=machine.leader)
 
     def _choose(self, machine: Machine, heir: NodeId | None) -> NodeId | None:
-        return self._consensus.health.heir() if heir is None or self._flaw(machine, heir) else heir
+        if heir is None or self._flaw(machine, heir) or self._sickness(heir):
+            return self._consensus.health.heir()
+        return heir
 
     async def request(self, target: NodeId | None) -> tuple[bool, str] | None:
         """Move leadership on an operator's request: whether that is so now, and a sentence; None if another leads."""

@@ -7,10 +7,14 @@ from typing import Final
 
 from kvorum.core.errors import StorageFailedError
 
+_UNREADABLE: Final = "Input/output error|Bad message|Structure needs cleaning"
+"""With the last two, Linux's file systems report damage to their own structures."""
+
 _CAUSE: Final = re.compile(
     r"Corruption: [^;]*"  # RocksDB: a wrong checksum, or a file that is too short
-    r"|IO error: While pread[^;]*Input/output error"  # RocksDB: a sector that cannot be read
-    r"|^[^;]* is damaged at offset [^;]*"  # the log
+    rf"|IO error: While pread[^;]*(?:{_UNREADABLE})"  # RocksDB: a sector that cannot be read
+    r"|^[^;]* is damaged at offset [^;]*"  # the log: a wrong checksum
+    rf"|^cannot read [^;]* at offset [^;]*(?:{_UNREADABLE})"  # the log: a sector that cannot be read
 )
 
 

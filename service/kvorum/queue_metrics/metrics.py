@@ -107,9 +107,10 @@ class QueueMetrics:
     async def _try_reading(self) -> None:
         try:
             await self._read()
-        except Exception:  # noqa: BLE001 - the node, and its other metrics, must go on
+        except Exception as error:  # noqa: BLE001 - the node, and its other metrics, must go on
             self._rests_until = time.monotonic() + STALE_S
-            structlog.get_logger("kvorum.app").exception("the metrics of queues could not be read")
+            if not self._node.notice_damage(error):
+                structlog.get_logger("kvorum.app").exception("the metrics of queues could not be read")
 
     async def _read(self) -> None:
         await self._search.update()

@@ -7,7 +7,7 @@ from urllib.error import HTTPError
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.support.damage import fill, flip_value, is_damaged, key_of, value_of
+from tests.support.damage import COUNT, fill, flip_value, is_damaged, key_of, value_of
 from tests.support.harness import Writers, ask, kvorum, save, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -132,3 +132,16 @@ async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
         await writers.acknowledged(20)
 
     assert damaged.stop() == 0
+
+
+@pytest.mark.extended
+async def test_search_for_queues_marks_the_damage_that_it_meets(make_cluster):
+    """The first scrape begins that search."""
+    cluster = make_cluster()
+    await cluster.serve()
+    await fill(cluster)
+    for number in range(COUNT):
+        flip_value(cluster.data_directory(0), number)
+
+    await eventually(lambda: is_damaged(cluster.nodes[0]), "the store is marked")
+    assert "could not be read" not in cluster.nodes[0].text

@@ -15,8 +15,7 @@ from kvorum.statemachine.expiry import expiry
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.world import Bounds, World
 from tests.support import worlds
-
-ONE = (1).to_bytes(8, "little")
+from tests.support.worlds import ONE, after_downtime, is_ready
 
 
 async def started(world):
@@ -26,10 +25,6 @@ async def started(world):
 
 def add(key):
     return encode_operation(AtomicCommit(0, (Mutation(MutationKind.ADD, b"", key, ONE),)))
-
-
-def is_ready(process):
-    return all(holds for _, holds in process.consensus.status.readiness())
 
 
 @pytest.mark.essential
@@ -49,18 +44,6 @@ def test_idle_nodes_tick_once_per_heartbeat_and_keep_their_leader(seed):
             assert node.consensus.standing.term == term
 
     world.run(story())
-
-
-async def after_downtime(world, count):
-    """Have so many counters run out while all nodes are down."""
-    keys = [bound(Mutation(MutationKind.SET, b"", b"%03d" % number, ONE), ttl_ms=10_000) for number in range(count)]
-    await started(world)
-    await world.write(world.leader().node_id, "keys", encode_operation(AtomicCommit(0, tuple(keys), (), ())))
-    await world.until(world.converged, within_s=5, what="all have the keys")
-    for node_id in world.node_ids:
-        world.crash(node_id)
-    await asyncio.sleep(30)
-    return [world.start(node_id) for node_id in world.node_ids]
 
 
 @pytest.mark.extended

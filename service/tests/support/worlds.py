@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
 from kvorum.cluster.changes import Change, Outcome
+from kvorum.core.codec import encode_operation
+from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World, seat
 
@@ -12,6 +15,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
 
 LONG_S = 40.0
+ONE = (1).to_bytes(8, "little")
 
 
 async def serving(world: World) -> None:
@@ -63,6 +67,22 @@ async def held(world: World, node_id: NodeId, wanted: dict[bytes, bytes]) -> Non
         operation = await world.get(1, node_id, key)
         assert operation.outcome == "ok", operation
         assert operation.result == value, operation
+
+
+def is_ready(process):
+    return all(holds for _, holds in process.consensus.status.readiness())
+
+
+async def after_downtime(world, count):
+    """Have so many counters run out while all nodes are down."""
+    keys = [bound(Mutation(MutationKind.SET, b"", b"%03d" % number, ONE), ttl_ms=10_000) for number in range(count)]
+    await settled(world)
+    await world.write(world.leader().node_id, "keys", encode_operation(AtomicCommit(0, tuple(keys), (), ())))
+    await world.until(world.converged, within_s=5, what="all have the keys")
+    for node_id in world.node_ids:
+        world.crash(node_id)
+    await asyncio.sleep(30)
+    return [world.start(node_id) for node_id in world.node_ids]
 
 
 async def grown(world: World) -> None:

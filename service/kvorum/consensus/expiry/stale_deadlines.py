@@ -54,14 +54,22 @@ class StaleDeadlines:
             return
         if (now < self._next_look and not urgent) or (standing.term, standing.applied_index) < self._proposed:
             return
-        if not self._keeper.is_current(now):
-            return
+        if standing.damage is None and self._keeper.is_current(now):
+            self._look(now)
+
+    def _look(self, now: float) -> None:
+        standing, state = self._standing, self._state
         if self._begin is None:
             if self._walked_at == state.last_commit_version:
                 return
             self._begin, self._walked_at = b"", state.last_commit_version
         begin, began = self._begin, self._clock()
-        stale, self._begin = look_for_stale(state.view(), state.lifetimes, begin)
+        try:
+            stale, self._begin = look_for_stale(state.view(), state.lifetimes, begin)
+        except Exception as error:
+            if not self._keeper.is_damage(error):
+                raise
+            return
         self._next_look = now if stale >= MANY else now + max(PAUSE_S, (self._clock() - began) / SHARE)
         if stale:
             self._proposed = standing.term, self._keeper.forget_deadlines(begin)

@@ -88,6 +88,8 @@ class Timekeeper:
         self._propose_entry = propose
         self._on_current = on_current
         self._peers_hide = peers_hide
+        self.is_damage: Callable[[BaseException], bool] = lambda _: False
+        """Told of each error of the store."""
         self._real = clock()
         self._time = 0.0
         self._term: Term | None = None
@@ -233,10 +235,22 @@ class Timekeeper:
         lifetimes = self._state.lifetimes
         if lifetimes.deadlines and clock_ms - lifetimes.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
             return True
-        backlog = lifetimes.backlog
-        is_hidden = backlog.is_open and backlog.witnessed and backlog.clock_ms >= clock_ms and self._peers_hide()
         # `connect` waits for an embedded node, and then no call has to.
-        return self._state.keys_due(clock_ms) and (self._settings.machine_clock or not is_hidden)
+        return self._keys_may_be_due(clock_ms) and (self._settings.machine_clock or not self._are_hidden(clock_ms))
+
+    def _are_hidden(self, clock_ms: int) -> bool:
+        """Whether all nodes hide the keys that are due at this time."""
+        backlog = self._state.lifetimes.backlog
+        return backlog.is_open and backlog.witnessed and backlog.clock_ms >= clock_ms and self._peers_hide()
+
+    def _keys_may_be_due(self, clock_ms: int) -> bool:
+        """Damaged deadlines count as due. An EXPIRY entry ends only the keys that really are."""
+        try:
+            return self._state.keys_due(clock_ms)
+        except Exception as error:
+            if not self.is_damage(error):
+                raise
+            return True
 
     @property
     def hides_keys(self) -> bool:
@@ -245,7 +259,13 @@ class Timekeeper:
 
     def deletions_before(self, payload: bytes) -> list[bytes] | None:
         """Operations that delete the keys which a write would find, although reads miss them; None: it has to wait."""
-        keys, version = self._state.overdue_keys(decode_operation(payload, TAG_BYTES)), self._state.applied_index
+        try:
+            keys = self._state.overdue_keys(decode_operation(payload, TAG_BYTES))
+        except Exception as error:
+            if not self.is_damage(error):
+                raise
+            return None
+        version = self._state.applied_index
         return None if keys is None else [encode_operation(deletion(family, key, version)) for family, key in keys]
 
     def _used_s(self, lease_id: Index) -> float:
@@ -363,7 +383,7 @@ class Timekeeper:
             return True
         if self._clock() < self._next_look:
             return False
-        if self._state.keys_due(self._keys.now_ms()):
+        if self._keys_may_be_due(self._keys.now_ms()):
             return True  # and once that is applied it looks again at once
         self._next_look = self._clock() + LOOK_S
         return False
