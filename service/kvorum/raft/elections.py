@@ -216,12 +216,15 @@ class Elections:
         Whether this node is a voter in its *own* configuration does not matter: it may not know yet that it was made
         one, and the candidate asks only voters of its configuration (dissertation 4.1).
         """
-        state = self._state
         if sender in self._suspects:
             return  # no refusal: the candidate asks again, and may have shown its log by then
         if request.prevote:
             self._prevote_requested(sender, request)
-            return
+        else:
+            self._vote(sender, request)
+
+    def _vote(self, sender: NodeId, request: VoteRequest) -> None:
+        state = self._state
         if request.term > state.term:
             if state.trusts_leader and not request.transfer:
                 # Not even the term is taken over: a removed or isolated node must not depose a healthy leader. If the

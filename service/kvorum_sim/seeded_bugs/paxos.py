@@ -36,7 +36,7 @@ BUGS: Final = (
         "value accepted below the promise",
         "An acceptor that promised a ballot goes on accepting values of the one before, and says so to its proposer.",
         edit(
-            "raft.elections:Elections.vote_requested",
+            "raft.elections:Elections._vote",
             (
                 'state.become_follower(request.term, None, f"node {sender} stands for election")',
                 _PROMISE_ONLY,

@@ -115,7 +115,7 @@ BUGS: Final = (
         "A candidate whose first request was granted, but the grant lost, is refused the second time.",
         (
             edit(
-                "raft.elections:Elections.vote_requested",
+                "raft.elections:Elections._vote",
                 (
                     "(state.voted_for == sender or (state.voted_for is None and state.leader is None))",
                     "state.voted_for is None",
@@ -140,7 +140,7 @@ BUGS: Final = (
         "A vote request of a later term is answered although a healthy leader is heard.",
         (
             edit(
-                "raft.elections:Elections.vote_requested",
+                "raft.elections:Elections._vote",
                 ("if state.trusts_leader and not request.transfer:", "if False:"),
             ),
         ),
