@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 SECOND: Final = 10**9
 _READING_ERROR: Final = SECOND // 1000
 """The patched clock and the machine's are read one after the other, and patches round their dates."""
+_QUICK_WRITE: Final = SECOND // 4
+"""A key may outlive a move by this much. Otherwise the durations of many writes would add up, and end keys early."""
 
 
 class _Stay(NamedTuple):
@@ -82,7 +84,8 @@ class Travel:
         passed = now - last.seen_at
         if abs(moved - passed) < _READING_ERROR:  # the patched clock runs by itself
             return passed
-        return min(passed, now - self._written_at)  # a TTL may have begun only at the end of a slow write
+        since_write = now - self._written_at  # a TTL may have begun only at the end of a slow write
+        return min(passed, since_write + _QUICK_WRITE)
 
     def _move(self, last: _Stay, seen: int, now: int) -> _Stay:
         ahead = last.ahead

@@ -210,6 +210,23 @@ def test_a_slow_write_counts_once_under_a_clock_that_runs(monkeypatch):
     assert date.now_ms() == (machine_s + HOUR) * 1000
 
 
+@pytest.mark.parametrize("clock_runs", [False, True])
+def test_quick_writes_between_moves_do_not_add_up(monkeypatch, clock_runs):
+    """A test that writes in every second of an hour has aged its keys by one hour."""
+    write_ns = travel.SECOND // 10
+    machine_ns, patched_ns = HOUR * travel.SECOND, 2 * HOUR * travel.SECOND
+    monkeypatch.setattr(travel, "machine_ns", lambda: machine_ns)
+    monkeypatch.setattr(travel, "wall_ns", lambda: patched_ns)
+    date = travel.Travel()
+    date.follow()
+    for _ in range(HOUR):
+        machine_ns += write_ns
+        date.note_write()
+        patched_ns += travel.SECOND + (write_ns if clock_runs else 0)
+        date.follow()
+    assert date.now_ms() == patched_ns // 1_000_000
+
+
 def test_a_key_outlives_a_visit_to_the_past(db, at):
     """From the true date, and from another patched one."""
     for outer in (contextlib.nullcontext(), at("2024-01-01T00:00:00Z")):
