@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from kvorum.core import algorithms, engines
 from kvorum.core._advice import how_to_install
-from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
     from kvorum.config.settings import Settings
@@ -18,10 +17,8 @@ def check_packages(settings: Settings) -> list[str]:
     Import the algorithm and the engine, unless they are the defaults.
 
     Returns:
-        A warning for each missing package. Outside a pod, the node may run from another installation than this check.
-
-    Raises:
-        StartupError: The image of this pod lacks a package.
+        A warning for each missing package. It is no error, because the node may have packages that this check lacks:
+        the chart mounts `extraVolumeMounts` only into the node's container.
     """
     algorithm, engine = settings.consensus.algorithm, settings.database.engine
     missing = []
@@ -29,8 +26,6 @@ def check_packages(settings: Settings) -> list[str]:
         missing += _try_import("[consensus] algorithm", algorithm, algorithms.ALGORITHMS[algorithm].module)
     if engine != engines.DEFAULT:
         missing += _try_import("[database] engine", engine, engines.ENGINES[engine])
-    if missing and settings.pod is not None:
-        raise StartupError("\n".join(missing))
     return missing
 
 

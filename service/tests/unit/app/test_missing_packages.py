@@ -20,14 +20,15 @@ def check(tmp_path, monkeypatch):
     return lambda environment: CliRunner(env=environment).invoke(app, ["check-config", "--config", "kvorum.toml"])
 
 
-@pytest.mark.parametrize(("environment", "exit_code"), [(POD, 1), ({}, 0)])
-def test_missing_packages_stop_a_pod_and_are_warnings_elsewhere(check, monkeypatch, environment, exit_code):
+@pytest.mark.parametrize("environment", [POD, {}], ids=["pod", "machine"])
+def test_missing_packages_are_warnings(check, monkeypatch, environment):
+    """A failed init container would stop a pod whose node gets the packages from a volume."""
     for module in (ALGORITHMS["raftos"].module, ENGINES["aiorocksdb"]):
         monkeypatch.setitem(sys.modules, module, None)
 
     result = check(environment)
 
-    assert result.exit_code == exit_code
+    assert result.exit_code == 0
     for advice in ("make raftos", "make aiorocksdb", "--target raftos-aiorocksdb"):
         assert advice in result.output
 
@@ -35,6 +36,7 @@ def test_missing_packages_stop_a_pod_and_are_warnings_elsewhere(check, monkeypat
 @pytest.mark.slow
 @pytest.mark.needs("raftos", "aiorocksdb")
 def test_pod_with_both_packages_passes(check):
+    """It gets no warning either."""
     result = check(POD)
 
     assert (result.exit_code, "not installed" in result.output) == (0, False)
