@@ -8,6 +8,7 @@ snapshot replaces the store. Earlier releases ignore the file.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import re
 from typing import TYPE_CHECKING, Final
@@ -64,7 +65,9 @@ class Damage:
         self._is_durable = True
         consensus.applier.survives = self._survives_without_applying
         consensus.upkeep.is_damage = consensus.snapshots.is_damage = consensus.timekeeper.is_damage = self.notice
-        if (cause := self._read()) is not None:
+        cause = self._read()
+        self._was_marked_at_start = cause is not None
+        if cause is not None:
             self._announce(cause)
 
     def notice(self, error: BaseException) -> bool:
@@ -122,7 +125,9 @@ class Damage:
         if not self.notice(error):
             return False
         can_hand_over = ALGORITHMS[self._settings.consensus.algorithm].takes_changes
-        if self._standing.is_sole_voter or not can_hand_over:
+        # An outage of the storage can fail reads on all nodes, and pass. Only a restart lets the store write again.
+        restart_may_help = os.strerror(errno.EIO) in str(error) and not self._was_marked_at_start
+        if self._standing.is_sole_voter or not can_hand_over or restart_may_help:
             raise with_advice(error, self._settings) from error
         self._standing.get_stuck()
         self._logger.error("the damaged store takes no more writes: this node votes, but serves no client")

@@ -111,8 +111,8 @@ class Reader:
         began = monotonic()
         try:
             with closing(steps):
+                await self._check_files()  # first, so that the page cache holds what the disk has now
                 state_hash = await self._hash(steps)
-            await self._check_files()
         except _GaveWayError as reason:
             self._logger.info("this node gives a scan up", reason=str(reason))
         except DamagedFileError as error:

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kvorum.storage.wal.segments import Segment
 
 STEP_BYTES: Final = 64 * 1024
-"""A step ends once it has read this much of the log."""
+"""A step ends once it has read this much of the log or of a table."""
 PAGE_BYTES: Final = 4096
 """What a step counts for a small read."""
 
@@ -52,7 +52,8 @@ def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLo
     """
     Check the files in small steps, each of which blocks and yields the number of bytes that it has read.
 
-    Any thread may take a step. Of a table, only the size and the end are checked: reading the rows does the rest.
+    Any thread may take a step. A table is fetched from the disk anew, but only its size and its end are checked:
+    reading the rows afterwards does the rest.
 
     Raises:
         DamagedFileError: The text names the file and the flaw.
@@ -152,6 +153,9 @@ def _read_table(size: int, file: BinaryIO) -> _Steps:
     if found != size:
         msg = f"it has {found} bytes instead of {size}"
         raise ValueError(msg)
+    _drop_from_cache(file, size)
+    while piece := file.read(STEP_BYTES):
+        yield len(piece)
     file.seek(size - len(_TABLE_MAGIC))
     if file.read() != _TABLE_MAGIC:
         msg = "it does not end like a table"

@@ -69,6 +69,23 @@ def test_leader_survives_damage_in_a_key_that_may_be_overdue(tmp_path, monkeypat
     world.run(story())
 
 
+def test_read_error_in_a_write_ends_only_the_first_process(tmp_path):
+    """A restart ends an outage of the storage. A bad sector stays, and must not cost the node's vote."""
+    world = World(0)
+    error = StorageFailedError("IO error: While pread offset 0 len 9: 000009.sst: Input/output error")
+
+    async def story():
+        await settled(world)
+        watch_for_damage(world.process(1), tmp_path)
+        with pytest.raises(StorageFailedError, match="the data of this node is damaged"):
+            world.process(1).consensus.applier.survives(error)
+        world.crash(1)
+        watch_for_damage(world.start(1), tmp_path)
+        assert world.process(1).consensus.applier.survives(error)
+
+    world.run(story())
+
+
 def test_stopping_leader_passes_over_a_damaged_heir(tmp_path):
     """In a rollout, the pod that has started last is the heir."""
     world = World(0)
