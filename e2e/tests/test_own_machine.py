@@ -132,7 +132,7 @@ def test_demo_and_install_work_in_any_order(programs, commands, expected):
 
 @pytest.mark.parametrize(("goal", "expected"), [("demo", "server"), ("install", "all")])
 def test_failed_installation_is_repeated(programs, goal, expected):
-    """pip may have been interrupted, or may have lost the network."""
+    """The user may have interrupted pip, or the network may have failed."""
     programs.add(".venv/bin/python", does="exit 1")
 
     assert installs(programs, goal) + installs(programs, goal) == [expected, expected]
