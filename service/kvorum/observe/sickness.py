@@ -38,7 +38,7 @@ def advise_on_damage(pod: Pod | None, node_id: int) -> str:
     """What to do about a damaged node. ``pod`` is any pod of its StatefulSet, or None outside Kubernetes."""
     runbook = "docs/operations/runbooks.md#kvorumnodedamaged"
     if pod is None:
-        return f"if the other nodes are a healthy majority, {REBUILD}. See {runbook}"
+        return f"if the other nodes are a healthy majority, stop node {node_id}. Then {REBUILD}. See {runbook}"
     name, delete = pod.name_of(node_id), f"kubectl -n {pod.namespace} delete"
     commands = f"{delete} pvc data-{name} --wait=false && {delete} pod {name}"
     return f"if the other pods are a healthy majority, replace its volume with `{commands}`. Otherwise see {runbook}"
