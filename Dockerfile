@@ -4,9 +4,7 @@
 #
 # Another target adds raftos and aiorocksdb, on Debian base images with Python's headers (docs/operations/raftos.md):
 #
-#   docker build --target raftos-aiorocksdb -t kvorum:raftos-aiorocksdb .
-#
-# BuildKit and Buildah skip the stages that a target doesn't need. Docker's legacy builder skips them with `--target run`.
+#   DOCKER_BUILDKIT=1 docker build --target raftos-aiorocksdb -t kvorum:raftos-aiorocksdb .
 #
 # You can replace both base images by others with Python 3.11 to 3.14. Both need the same Python at the same path.
 ARG BASE_BUILD=python:3.14-slim-bookworm
@@ -69,15 +67,22 @@ CMD ["serve", "--log-dir", "-"]
 # --- build-alternatives: raftos and aiorocksdb; a change of kvorum's source doesn't repeat this stage -----------------
 FROM ${BASE_BUILD} AS build-alternatives
 
-RUN apt-get update && apt-get install --yes --no-install-recommends g++ librocksdb-dev
-RUN python -m venv /opt/build
+# Docker's legacy builder runs every stage, also for the default image. Only that builder leaves TARGETARCH empty, and so
+# skips the steps of this stage and the next.
+ARG TARGETARCH
+RUN mkdir /opt/alternatives
 COPY .ci/aiorocksdb /src/build-aiorocksdb
+
 # Only the binding is compiled. RocksDB itself is Debian's optimised library.
-RUN CPPFLAGS='-O1 -g0' /opt/build/bin/python /src/build-aiorocksdb
+RUN test -n "$TARGETARCH" || exit 0; \
+    apt-get update && apt-get install --yes --no-install-recommends g++ librocksdb-dev \
+    && python -m venv /opt/build \
+    && CPPFLAGS='-O1 -g0' /opt/build/bin/python /src/build-aiorocksdb
 
 # raftos pins dependencies that no longer build. It works with a newer msgpack.
-RUN /opt/build/bin/pip --disable-pip-version-check install --no-cache-dir --no-deps raftos==0.2.6 msgpack==1.2.4
-RUN cd /opt/build && mkdir /opt/alternatives \
+RUN test -n "$TARGETARCH" || exit 0; \
+    /opt/build/bin/pip --disable-pip-version-check install --no-cache-dir --no-deps raftos==0.2.6 msgpack==1.2.4 \
+    && cd /opt/build \
     && for package in aiorocksdb msgpack raftos; do \
         cp --archive --parents lib/python3.*/site-packages/"$package"* /opt/alternatives || exit 1; \
     done
@@ -85,11 +90,14 @@ RUN cd /opt/build && mkdir /opt/alternatives \
 # --- raftos-aiorocksdb: the default image, with both packages ---------------------------------------------------------
 FROM run AS raftos-aiorocksdb
 
+ARG TARGETARCH
 USER 0
-RUN apt-get update && apt-get install --yes --no-install-recommends '^librocksdb[0-9.]+$' && rm -r /var/lib/apt/lists/*
+RUN test -n "$TARGETARCH" || exit 0; \
+    apt-get update && apt-get install --yes --no-install-recommends '^librocksdb[0-9.]+$' && rm -r /var/lib/apt/lists/*
 COPY --from=build-alternatives /opt/alternatives /opt/kvorum
 USER 10001:10001
-RUN python -c 'import kvorum.consensus.driver.raftos_machine, kvorum.storage.aiorocksdb_engine'
+RUN test -n "$TARGETARCH" || exit 0; \
+    python -c 'import kvorum.consensus.driver.raftos_machine, kvorum.storage.aiorocksdb_engine'
 
 # --- the last stage is the default target -----------------------------------------------------------------------------
 FROM run

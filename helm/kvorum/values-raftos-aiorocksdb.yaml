@@ -2,7 +2,7 @@
 # For evaluation only: raftos can lose acknowledged writes.
 
 image:
-  # docker build --target raftos-aiorocksdb --tag kvorum:raftos-aiorocksdb .
+  # DOCKER_BUILDKIT=1 docker build --target raftos-aiorocksdb --tag kvorum:raftos-aiorocksdb .
   tag: raftos-aiorocksdb
 
 config:
