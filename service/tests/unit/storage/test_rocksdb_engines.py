@@ -385,8 +385,8 @@ from pathlib import Path
 from kvorum.storage import rocksdict_engine
 options = rocksdict_engine._options
 
-def without_compactions(tuning):
-    made = options(tuning)
+def without_compactions(tuning, cache):
+    made = options(tuning, cache)
     made.set_disable_auto_compactions(True)
     return made
 
