@@ -2,14 +2,18 @@
 What the scan of a large store costs under writes, and whether it finds a flipped bit and a replica that differs.
 
 Fills three nodes with values of 1 KB, and deletes one row from one stopped node. Then the nodes take a steady rate of
-writes: for `--before` seconds without a scan, and on through a whole scan. The p99 of each side is the median of its
-windows. At last a bit is flipped in a value that nobody reads, for the next scan to find.
+writes through a whole scan. At last a bit is flipped in a value that nobody reads, for the next scan to find.
+
+The control is a second cluster with the same history, but without a scan. Windows of the same age are compared,
+because sweeps, memtables and caches change a node's latency and memory during its first minutes.
 """
 
 import random
 import statistics
 import time
-from contextlib import closing
+from collections.abc import Generator, Iterator
+from contextlib import closing, contextmanager
+from itertools import islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -60,18 +64,38 @@ def flip_bit(directory: Path, value: bytes) -> None:
         raise BenchError(f"no table in {directory} holds the value")
 
 
-def write_through_a_scan(harness: Harness, cluster: Kvorum) -> tuple[list[Window], list[Window], float]:
-    """The windows before the first scan and during it, and the scan's seconds, rounded up to the end of a window."""
-    options, before, during = harness.options, [], []
+@contextmanager
+def filled_cluster(folder: Path, keys: int, interval_s: int) -> Iterator[Kvorum]:
+    """Three nodes that have just restarted, of which one lacks a row."""
+    folder.mkdir()
+    with Kvorum(folder, "[scan]\ninterval_seconds = 0\n") as cluster:
+        cluster.fill(range(keys), cold_pair, KEYS_PER_COMMIT)
+        settle([cluster])
+    delete_row(cluster.data_directory(ALTERED_NODE), cold_pair(keys // 2)[0])
+    with Kvorum(folder, f"[scan]\ninterval_seconds = {interval_s}\n") as cluster:
+        cluster.wait(lambda: all(node.ready() for node in cluster.nodes), "ready nodes")
+        yield cluster
+
+
+def write(harness: Harness, cluster: Kvorum) -> Generator[tuple[Window, dict], None, None]:
+    """Each window of the load, and the scan's status at the window's end."""
+    options = harness.options
     windows = harness.generator.windows(
         cluster, [cluster.leader], "--work", "put", "--connections", "16", "--value-bytes", "256", "--random-values",
         "--space", "100000", "--rate", str(options.rate), seconds=PATIENCE_S, window=options.window,
     )  # fmt: skip
     with closing(windows):
         for figures in windows:
-            scan = cluster.nodes[0].status()["scan"]
+            yield Window(figures["p99_ms"], cluster.resident_mib()), cluster.nodes[0].status().get("scan", {})
+
+
+def write_through_a_scan(harness: Harness, cluster: Kvorum) -> tuple[list[Window], list[Window], float]:
+    """The windows before the first scan and during it, and the scan's seconds, rounded up to the end of a window."""
+    before, during = [], []
+    with closing(write(harness, cluster)) as windows:
+        for window, scan in windows:
             has_begun = scan["incomplete"] or scan["last_complete"]
-            (during if has_begun else before).append(Window(figures["p99_ms"], cluster.resident_mib()))
+            (during if has_begun else before).append(window)
             if not before:
                 raise BenchError("the scan began before the first window had ended; raise --before")
             if scan["last_complete"]:
@@ -79,38 +103,24 @@ def write_through_a_scan(harness: Harness, cluster: Kvorum) -> tuple[list[Window
     raise BenchError(f"no scan was complete within {PATIENCE_S:.0f} s")
 
 
-def judge_costs(harness: Harness, before: list[Window], during: list[Window], seconds: float) -> None:
-    """Compare latency and memory."""
-    p99_before, p99_during = (statistics.median(window.p99_ms for window in side) for side in (before, during))
-    extra_mib = max(
-        max(window.resident_mib[node] for window in during) - max(window.resident_mib[node] for window in before)
-        for node in range(len(before[0].resident_mib))
-    )
-    print(f"the scan took {seconds:.0f} s; p99 {p99_during:.2f} ms with it, and {p99_before:.2f} ms without")
-    harness.figures |= {"scan_s": seconds, "before": before, "during": during}
-    harness.verdicts.append(at_most("p99 with the scan / without", p99_during / p99_before, P99_RATIO_MAX))
+def judge_costs(harness: Harness, control: list[Window], during: list[Window], seconds: float) -> None:
+    """Compare the median of the windows' p99, and the nodes' peaks of memory."""
+    p99_control, p99_during = (statistics.median(window.p99_ms for window in side) for side in (control, during))
+    extra_mib = max(peak - usual for peak, usual in zip(peaks_mib(during), peaks_mib(control), strict=True))
+    print(f"the scan took {seconds:.0f} s; p99 {p99_during:.2f} ms with it, and {p99_control:.2f} ms without")
+    harness.figures |= {"scan_s": seconds, "control": control, "during": during}
+    harness.verdicts.append(at_most("p99 with the scan / without", p99_during / p99_control, P99_RATIO_MAX))
     harness.verdicts.append(at_most("MiB more memory of a node", extra_mib, EXTRA_MIB_MAX))
 
 
-def add_options(parser: Parser) -> None:
-    """The sizes."""
-    parser.number("--gb", 1.0, "of values")
-    parser.number("--rate", 500, "writes a second")
-    parser.number("--before", 70, "seconds from the nodes' start to the first scan")
-    parser.number("--window", 5.0, "seconds")
+def peaks_mib(windows: list[Window]) -> list[float]:
+    """Each node's most memory. The peaks are sorted, because another node may lead in the control."""
+    by_node = zip(*(window.resident_mib for window in windows), strict=True)
+    return sorted(map(max, by_node))
 
 
-def run(harness: Harness) -> None:
-    """Fill, measure one scan, and let the next one find the bit."""
-    keys = int(harness.options.gb * 1e9 / VALUE_BYTES)
-    with Kvorum(harness.folder, "[scan]\ninterval_seconds = 0\n") as cluster:
-        cluster.fill(range(keys), cold_pair, KEYS_PER_COMMIT)
-        settle([cluster])
-    delete_row(cluster.data_directory(ALTERED_NODE), cold_pair(keys // 2)[0])
-    cluster = harness.enter(Kvorum(harness.folder, f"[scan]\ninterval_seconds = {harness.options.before}\n"))
-    cluster.wait(lambda: all(node.ready() for node in cluster.nodes), "ready nodes")
-
-    judge_costs(harness, *write_through_a_scan(harness, cluster))
+def judge_findings(harness: Harness, cluster: Kvorum, keys: int) -> None:
+    """The first scan must have named the altered replica, and a later one must find a flipped bit."""
     groups = cluster.nodes[0].status()["scan"]["differing_groups"]
     harness.verdicts.append(Verdict("the replica that differs is named", groups[1:] == [[ALTERED_NODE]], str(groups)))
 
@@ -118,3 +128,22 @@ def run(harness: Harness) -> None:
     damage = cluster.wait(lambda: cluster.nodes[FLIPPED_NODE].status().get("damage"), "report of damage", PATIENCE_S)
     marked = [number for number, node in enumerate(cluster.nodes) if "damage" in node.status()]
     harness.verdicts.append(Verdict("the flipped bit is found on its node", marked == [FLIPPED_NODE], damage["cause"]))
+
+
+def add_options(parser: Parser) -> None:
+    """The sizes."""
+    parser.number("--gb", 1.0, "of values")
+    parser.number("--rate", 500, "writes a second")
+    parser.number("--before", 30, "seconds from the nodes' start to the first scan")
+    parser.number("--window", 5.0, "seconds")
+
+
+def run(harness: Harness) -> None:
+    """Measure the cluster that scans, and then the control."""
+    keys = int(harness.options.gb * 1e9 / VALUE_BYTES)
+    with filled_cluster(harness.folder / "scan", keys, harness.options.before) as cluster:
+        before, during, seconds = write_through_a_scan(harness, cluster)
+        judge_findings(harness, cluster, keys)
+    with filled_cluster(harness.folder / "control", keys, 0) as cluster, closing(write(harness, cluster)) as windows:
+        control = [window for window, _ in islice(windows, len(before), len(before) + len(during))]
+    judge_costs(harness, control, during, seconds)
