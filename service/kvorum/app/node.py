@@ -282,7 +282,7 @@ class Node:
         settings, directory = self.settings, self.directory
         credentials_of(settings)
         own = first_configuration(settings).member(settings.node_id)
-        for _, members in contents.log.configurations:
+        for _, members in reversed(contents.log.configurations):  # the advice must fit the newest members
             check_place(members, directory.incarnation, settings.node_id, own, listed=settings.multi_node)
         has_cluster = directory.cluster_id is not None and not directory.joining
         check_log_fits(contents.log, contents.applied_index, has_cluster=has_cluster)

@@ -84,7 +84,7 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         if log is None:
             raise StartupError(flaw)
         own = first_configuration(settings).member(settings.node_id)
-        for _, members in log.configurations:
+        for _, members in reversed(log.configurations):  # the advice must fit the newest members
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
     space = FreeSpace(path, settings.database.reserve_bytes, statvfs)
     if space.look():
