@@ -34,7 +34,10 @@ if TYPE_CHECKING:
 FILE: Final = "scan"
 
 REPEAT_S: Final = 5.0
-"""How often a node sends a note that has not changed."""
+"""How often a node judges the notes and sends its own, even if nothing has changed."""
+
+LOOKS_MIN: Final = 300
+"""With a short interval, a node judges the notes more often: so many times per interval."""
 
 SETTLE_PARTS: Final = 300
 """A node begins no round for one such part of the interval after its start, when its peers may still be starting."""
@@ -67,22 +70,24 @@ class Scan:
         self._began_at = self._moment_of(self._note.latest)
         self._notes: dict[NodeId, Note] = {}
         self._on_index: Callable[[], None] = lambda: None
+        self._look_at = -inf
         self._sent, self._sent_at = b"", -inf
         self._saved = b""
         self._saving: asyncio.Future[None] | None = None
 
     def look(self) -> None:
         """Judge the notes, begin a round if one is due, and pass the own note on."""
-        standing = self._standing
-        if standing.machine is None or standing.stopping:
+        standing, now = self._standing, self._consensus.clock()
+        if now < self._look_at or standing.machine is None or standing.stopping:
             return
+        self._look_at = now + min(REPEAT_S, self._interval_s / LOOKS_MIN)
         self._compare()
         if standing.may_serve and self._is_due():
             # No follower can be past this index when the note arrives: later entries follow on the same link.
             self._join(Round(self._note.latest.number + 1, standing.machine.last_index, self._wall_ms()))
         self._note.is_reading, self._note.can_read = self._reader.is_reading, self._reader.obstacle() is None
         data = self._note.encode()
-        self._send(data)
+        self._send(data, now)
         if data != self._saved and (self._saving is None or self._saving.done()):
             self._saving = asyncio.get_running_loop().run_in_executor(None, self._save, data)
 
@@ -153,9 +158,8 @@ class Scan:
             if self._standing.is_leader:
                 self.on_difference(describe_difference(groups))
 
-    def _send(self, data: bytes) -> None:
-        now = self._consensus.clock()
-        if data != self._sent or now - self._sent_at >= REPEAT_S:
+    def _send(self, data: bytes, now: float) -> None:
+        if data != self._sent or now >= self._sent_at + REPEAT_S:
             self._sent, self._sent_at = data, now
             for peer in self._peers():
                 self._consensus.manager.send(peer, frames.SCAN, [data])

@@ -73,6 +73,7 @@ class Reader:
         self._task: asyncio.Task[None] | None = None
         self._store = node.directory.state_path
         """The store that the reading has begun with."""
+        self._woke_at = 0.0
 
     @property
     def is_reading(self) -> bool:
@@ -108,7 +109,7 @@ class Reader:
     async def _read(
         self, steps: Generator[tuple[Index, str] | None, None, None], on_hash: Callable[[str], None]
     ) -> None:
-        began = monotonic()
+        began = self._woke_at = monotonic()
         try:
             with closing(steps):
                 await self._check_files()  # first, so that the page cache holds what the disk has now
@@ -125,26 +126,21 @@ class Reader:
             on_hash(state_hash)
 
     async def _hash(self, steps: Generator[tuple[Index, str] | None, None, None]) -> str:
-        began = monotonic()
         while (found := next(steps)) is None:
-            if (used_s := monotonic() - began) >= SLICE_S:
-                await self._pause(used_s)
-                began = monotonic()
+            if monotonic() - self._woke_at >= SLICE_S:
+                await self._pause()
         return found[1]
 
     async def _check_files(self) -> None:
         with closing(check_files(self._node.directory, self._node.stores, self._node.log)) as steps:
+            while await asyncio.to_thread(next, steps, None) is not None:
+                await self._pause()
 
-            def step() -> float | None:
-                """The time of one step; None after the last."""
-                began = monotonic()
-                return None if next(steps, None) is None else monotonic() - began
-
-            while (used_s := await asyncio.to_thread(step)) is not None:
-                await self._pause(used_s)
-
-    async def _pause(self, used_s: float) -> None:
+    async def _pause(self) -> None:
+        """All time since the last pause counts as work: the way to a thread and back costs more than a small read."""
+        used_s = monotonic() - self._woke_at
         await asyncio.sleep(min(PAUSE_FACTOR * used_s, PAUSE_S_MAX))
+        self._woke_at = monotonic()
         is_replaced = self._node.directory.state_path != self._store
         if obstacle := "a snapshot has replaced its store" if is_replaced else self.obstacle():
             raise _GaveWayError(obstacle)

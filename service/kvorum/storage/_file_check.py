@@ -31,7 +31,9 @@ if TYPE_CHECKING:
     from kvorum.storage.wal.segments import Segment
 
 STEP_BYTES: Final = 64 * 1024
-"""A step ends once it has read this much of the log or of a table."""
+"""A step ends once it has read this much of the log."""
+TABLE_STEP_BYTES: Final = 1024 * 1024
+"""A step in a table can be longer, because its one read does not hold the interpreter lock."""
 PAGE_BYTES: Final = 4096
 """What a step counts for a small read."""
 
@@ -154,8 +156,9 @@ def _read_table(size: int, file: BinaryIO) -> _Steps:
         msg = f"it has {found} bytes instead of {size}"
         raise ValueError(msg)
     _drop_from_cache(file, size)
-    while piece := file.read(STEP_BYTES):
-        yield len(piece)
+    buffer = bytearray(TABLE_STEP_BYTES)
+    while read_bytes := os.readv(file.fileno(), [buffer]):
+        yield read_bytes
     file.seek(size - len(_TABLE_MAGIC))
     if file.read() != _TABLE_MAGIC:
         msg = "it does not end like a table"
