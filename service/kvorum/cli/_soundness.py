@@ -28,6 +28,6 @@ def damage_lines(pages: Pages) -> list[str]:
     """For each damaged node: what it has found, and what to do."""
     damaged = {page["node_id"]: page["damage"] for page in pages.values() if "damage" in page}
     return [
-        f"node {node_id} says that its store is damaged: {damage['cause']}\nwhat to do: {damage['advice']}"
+        f"node {node_id} says that its data is damaged: {damage['cause']}\nwhat to do: {damage['advice']}"
         for node_id, damage in sorted(damaged.items())
     ]

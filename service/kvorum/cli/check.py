@@ -13,10 +13,11 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from kvorum.cli import status_pages
+from kvorum.cli._outsiders import find_outsiders
 from kvorum.cli._soundness import difference_lines
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked, newest_view, without_leader
-from kvorum.cli.output import print_json, say_waiting
+from kvorum.cli.output import note, print_json, say_waiting
 from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
@@ -28,6 +29,7 @@ from kvorum_client import KvorumClient, KvorumError, UnavailableError
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from kvorum.cli.nodes import Node
     from kvorum_client import Member, NodeStatus
 
 PAUSE_S: Final = 0.25
@@ -79,6 +81,15 @@ def _verdict(reports: list[Report], failed: int, flaws: list[str]) -> str:
     return f"{verdict}: {sum(report.member.voter for report in reports)} voters of {len(reports)} members checked"
 
 
+async def _why_no_leader(nodes: list[Node]) -> str:
+    """How many nodes answer, and below that what each node waits for."""
+    problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
+    lines = [without_leader(nodes) + problem]
+    for endpoint, page in (await read_pages(nodes)).items():
+        lines += status_pages.reasons(endpoint, page)
+    return "\n".join(lines)
+
+
 async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
     """
     The id and the members of the cluster, from a node that knows a leader.
@@ -97,8 +108,7 @@ async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
             return view
         reason = without_leader(nodes)
         if time.monotonic() >= deadline:
-            problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
-            raise UnavailableError(reason + problem)
+            raise UnavailableError(await _why_no_leader(nodes))
         if reason != told:
             say_waiting(reason)
             told = reason
@@ -231,6 +241,16 @@ def _placement(pages: Mapping[str, Mapping[str, Any]], members: int) -> Placemen
     return status_pages.find_placement(pages)
 
 
+def _name_outsiders(
+    nodes: list[Node], pages: Mapping[str, Mapping[str, Any]], reports: list[Report]
+) -> dict[str, object]:
+    """Name the given nodes that are no members on stderr. Returns the same as fields for JSON."""
+    outsiders = find_outsiders(nodes, pages, [report.member for report in reports])
+    for endpoint, why in outsiders.items():
+        note(f"{endpoint} was not checked: {why}")
+    return {"not_checked": outsiders} if outsiders else {}
+
+
 @command("check", cluster(timeout_option(15.0, "Seconds to wait for a leader, and then for reads and writes.")))
 async def check(
     target: Target,
@@ -248,19 +268,21 @@ async def check(
     """
     Write a key through every voter, and read the key through all other voters.
 
-    One endpoint is enough to find all members.
+    One endpoint is enough to find all members. An endpoint that leads to no member gets a warning.
     """
     asked = Asked(target)
     reports = await check_cluster(asked, target.timeout)
     closed, flaws = await check_access(asked, target.timeout) if access else (None, [])
-    pages = await read_pages(await asked.find_nodes())
+    nodes = await asked.find_nodes()
+    pages = await read_pages(nodes)
+    outsiders = _name_outsiders(nodes, pages, reports)
     _note_differences(reports, pages)
     bad = [report for report in reports if report.problems]
     placement = _placement(pages, len(reports))
     if target.json:
         more: dict[str, object] = {"access": {"closed": closed, "problems": flaws}} if access else {}
         more |= {"placement": placement} if placement else {}
-        print_json({"ok": not bad and not flaws, "nodes": list(map(_as_json, reports)), **more})
+        print_json({"ok": not bad and not flaws, "nodes": list(map(_as_json, reports)), **more, **outsiders})
     else:
         print(*map(Report.line, reports), *access_lines(closed, flaws), *describe_placement(placement), sep="\n")
         print(_verdict(reports, len(bad), flaws))

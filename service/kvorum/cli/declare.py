@@ -10,6 +10,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from kvorum.cli._unmeant_targets import check_targets
 from kvorum.cli.output import run_async
 
 
@@ -27,6 +28,14 @@ class Parser(TyperCommand):
     def get_params(self, ctx: Any) -> list[Any]:
         """All parameters, including ``--help``."""
         return _plain_flags(super().get_params(ctx))
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Also check the values as they were typed: typer turns an empty path into the working directory."""
+        rest = super().parse_args(ctx, list(args))
+        if not ctx.resilient_parsing:  # else a shell asks for completions
+            values, _, _ = self.make_parser(ctx).parse_args(list(args))
+            check_targets(self.name or "", self.params, values)
+        return rest
 
 
 class Group(TyperGroup):

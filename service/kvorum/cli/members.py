@@ -14,8 +14,9 @@ from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import end
 from kvorum.cli.nodes import Asked, ask, newest_view, without_leader
-from kvorum.cli.output import console, fail, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
+from kvorum.cli.output import console, fail, note, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
 from kvorum.cli.target import Target, cluster, timeout_option
+from kvorum.config._member_list import KEEPS_ITS_PLACE
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -81,6 +82,7 @@ def add_member(
         for member in document["members"]
     )
     _done(target, document, next_step if waits else None)
+    _explain_places(target)
 
 
 @command("member promote", _CHANGE)
@@ -94,6 +96,7 @@ def remove_member(target: Target, node_id: NodeId, force: Force = False) -> None
     """Remove a node permanently, whether it runs or not. Its data directory cannot be used again."""
     document = _change(target, "/admin/members/remove", {"node_id": node_id, "force": force})
     _done(target, document, "stop its process and delete its data directory, which cannot be used again")
+    _explain_places(target)
 
 
 @command("member replace", _CHANGE)
@@ -199,6 +202,11 @@ def _change(target: Target, path: str, arguments: Mapping[str, object]) -> dict[
 
 def _done(target: Target, document: Mapping[str, Any], next_step: str | None = None) -> None:
     target.print(document["text"] + (f"\nnext: {next_step}" if next_step else ""), document)
+
+
+def _explain_places(target: Target) -> None:
+    if not target.json:
+        note(KEEPS_ITS_PLACE)
 
 
 def _print_members(document: Mapping[str, Any]) -> None:

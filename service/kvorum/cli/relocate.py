@@ -15,6 +15,7 @@ from kvorum.cli.declare import command
 from kvorum.cli.nodes import ask
 from kvorum.cli.output import fail, print_json
 from kvorum.cli.target import OUTPUT, Target, target_from
+from kvorum.config._member_list import effective_endpoint
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import NodeStatus
@@ -61,7 +62,7 @@ def relocate_members(
             )
             if not target.json:
                 state = "now" if changed else "already"
-                print(f"{path} is {state} node {node_id} at {settings.advertise_endpoint}, cluster {cluster_id.hex()}")
+                print(f"{path} is {state} node {node_id} at {effective_endpoint(settings)}, cluster {cluster_id.hex()}")
     except KvorumError as problem:
         fail(str(problem))
     if target.json:

@@ -10,6 +10,7 @@ import typer
 
 from kvorum.cli.declare import command
 from kvorum.cli.output import fail
+from kvorum.config._member_list import effective_endpoint
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.errors import StartupError
 
@@ -128,5 +129,5 @@ def check_config(
         for use, port in (("client", settings.client_port), ("peer", settings.peer_port), ("http", settings.http_port))
         if port is not None
     )
-    print(f"good: node {settings.node_id} at {settings.advertise_endpoint}, ports {ports}")
+    print(f"good: node {settings.node_id} at {effective_endpoint(settings)}, ports {ports}")
     print(f"data directory: {settings.data_directory.absolute()}")

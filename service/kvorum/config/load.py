@@ -12,6 +12,7 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.config._member_list import KEEPS_ITS_PLACE, warn_of_advertised_endpoint
 from kvorum.config.compat import like_first_release
 from kvorum.config.endpoints import LOOPBACK, PORT_MAX, HostError, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
@@ -84,6 +85,7 @@ def load_settings(
     _warn_of_admin(values, warnings)
     settings = _Resolver(given, values, environment, flags, warnings).resolve()
     _warn_of_loopback(settings, warnings)
+    warn_of_advertised_endpoint(settings, warnings)
     _check_limits(settings, values)
     _check_tls(settings.tls)
     if settings.restore.at is not None and settings.restore.at_version is not None:
@@ -175,7 +177,7 @@ class _Resolver:
         if self._given.discovery.method == "kubernetes":
             return self._resolved_pod()
         parsed = self._parsed("deployment", "replica_endpoints", self._endpoints)
-        node_id = self._node_id(len(parsed))
+        node_id = self._listed_node_id(len(parsed)) if parsed else self._standalone_node_id()
         port = self._client_port(parsed[node_id][1] if parsed else None)
         advertise = self._advertise(parsed[node_id][0] if parsed else _own_host(self._given.deployment.listen), port)
         database = Path(self._given.database.base_path)
@@ -263,20 +265,21 @@ class _Resolver:
             found.append(pair)
         return found
 
-    def _node_id(self, nodes: int) -> int:
+    def _standalone_node_id(self) -> int:
         flag, instance = self._flags.node_id, self._given.deployment.instance_id
-        mode = self._given.deployment.mode
-        if nodes == 0:
-            if mode == "replicated":
-                self._warn_of_mode("replicated", "without replica_endpoints this node is standalone")
-            if flag:
-                msg = f"flag --node-id {flag}: without [deployment] replica_endpoints there is only node 0"
-                raise StartupError(msg)
-            if instance:
-                source = self._source("deployment", "instance_id")
-                self._warnings.append(f"{source}: instance_id {instance} is ignored, a standalone node is node 0")
-            return 0
-        if mode == "standalone":
+        if self._given.deployment.mode == "replicated":
+            self._warn_of_mode("replicated", "without replica_endpoints this node is standalone")
+        if flag:
+            msg = f"flag --node-id {flag}: without [deployment] replica_endpoints there is only node 0"
+            raise StartupError(msg)
+        if instance:
+            source = self._source("deployment", "instance_id")
+            self._warnings.append(f"{source}: instance_id {instance} is ignored, a standalone node is node 0")
+        return 0
+
+    def _listed_node_id(self, nodes: int) -> int:
+        flag, instance = self._flags.node_id, self._given.deployment.instance_id
+        if self._given.deployment.mode == "standalone":
             self._warn_of_mode("standalone", "replica_endpoints is present, so this node has peers")
         if flag is None and instance is None and nodes > 1:
             msg = (
@@ -287,7 +290,8 @@ class _Resolver:
         node_id = flag if flag is not None else instance or 0
         if not 0 <= node_id < nodes:
             source = "flag --node-id" if flag is not None else self._source("deployment", "instance_id")
-            raise bad_value(source, "deployment", "instance_id", node_id, f"a whole number from 0 to {nodes - 1}")
+            must_be = f"a whole number from 0 to {nodes - 1}, because {KEEPS_ITS_PLACE}"
+            raise bad_value(source, "deployment", "instance_id", node_id, must_be)
         return node_id
 
     def _form_without(self, node_id: int, nodes: int) -> tuple[int, ...]:

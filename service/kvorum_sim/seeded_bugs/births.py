@@ -150,7 +150,7 @@ BUGS: Final = (
         "A copy of a data directory starts at another endpoint and speaks for the node it was copied from.",
         (
             edit(
-                "cluster.place:check_place",
+                "cluster.place:_check_seat",
                 ("elif not same_endpoint(", "elif False and not same_endpoint("),
             ),
         ),

@@ -1,0 +1,39 @@
+"""What a list of members decides, for messages: the id of each node, and the address that clients get."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from kvorum.config.endpoints import same_endpoint
+
+if TYPE_CHECKING:
+    from kvorum.config.settings import Settings
+
+KEEPS_ITS_PLACE: Final = (
+    "a node's id is its place in replica_endpoints, counted from 0. "
+    "So a removed node keeps its place in that list, until another node gets its id"
+)
+
+
+def effective_endpoint(settings: Settings) -> str:
+    """The node's advertised address, or the address that overrides ``[deployment] advertise_endpoint``."""
+    if settings.deployment.advertise_endpoint is None:
+        return settings.advertise_endpoint
+    if settings.pod is not None:
+        return settings.pod.member(settings.node_id).client_endpoint
+    return settings.client_endpoints[settings.node_id]
+
+
+def warn_of_advertised_endpoint(settings: Settings, warnings: list[str]) -> None:
+    """Add a warning if clients don't get ``[deployment] advertise_endpoint``."""
+    wanted, effective = settings.advertise_endpoint, effective_endpoint(settings)
+    if wanted == effective or same_endpoint(wanted, effective):
+        return
+    ignored = f'[deployment] advertise_endpoint = "{wanted}" is ignored: clients get {effective}'
+    if settings.pod is not None:
+        warnings.append(f"{ignored}, the name of this pod")
+    else:
+        warnings.append(
+            f"{ignored} from replica_endpoints. List the addresses for clients there, and the addresses for peers in "
+            "[consensus] endpoints: docs/operations/configure.md#separate-addresses-for-clients-and-peers"
+        )
