@@ -27,7 +27,17 @@ _SECTIONS: Final = {
 }
 """The files in which pytest looks for its settings, each with the section that it reads."""
 
-_PYTEST_SECTION_NAMES: Final = ("pytest", "tool:pytest", "ini_options")
+_PYTEST_SECTION: Final = re.compile(r"(tool[.:])?pytest(\.ini_options)?|ini_options", re.IGNORECASE)
+_STEM: Final = "kvorum_test"
+_INDENTED_LINE: Final = re.compile(r"""\n\s*["']?kvorum[_-]tests?["']?\s*(?P<sign>[=:])(?P<value>.*)""", re.IGNORECASE)
+
+
+class _Option(NamedTuple):
+    """Any setting of any tool."""
+
+    section: str
+    name: str
+    value: str
 
 
 class Line(NamedTuple):
@@ -51,49 +61,68 @@ def files_in(directories: Iterable[Path]) -> list[Path]:
 def first_line(files: Iterable[Path], used: Path | None = None) -> Line | None:
     """The setting in the first of these files that has one. An empty value counts only in ``used``, pytest's file."""
     for file in files:
-        for value in map(_bare, _values_in_file(file)):
+        options = _options_in_file(file)
+        for value in (_bare(option.value) for option in options if _is_setting(option)):
             if value in MODES or (not value and file == used):
+                return Line(file, value)
+        for value in map(_bare, _values_of_similar_lines(options)):
+            if value in MODES:
                 return Line(file, value)
     return None
 
 
-def _values_in_file(file: Path) -> Iterable[str]:
-    """The setting's value in each section. A file may be of another tool, so no flaw in it is an error."""
+def _options_in_file(file: Path) -> list[_Option]:
+    """A file may be of another tool, so no flaw in it is an error."""
     try:
         data = file.read_bytes()
     except OSError:
-        return ()
+        return []
     text = data.decode(json.detect_encoding(data), "replace")
-    if SETTING not in _normalized(text):
-        return ()
+    if _STEM not in _normalized(text):
+        return []
     try:
-        return _values_in_toml(tomllib.loads(text))
+        return [*_options_in_toml(tomllib.loads(text))]
     except tomllib.TOMLDecodeError:
-        return _values_in_ini(text)
+        return _options_in_ini(text)
 
 
-def _values_in_toml(part: object, section: str = "") -> Iterator[str]:
+def _options_in_toml(part: object, section: str = "") -> Iterator[_Option]:
     if isinstance(part, dict):
         for name, value in part.items():
-            if isinstance(value, str) and _is_setting(name, section):
-                yield value
-            yield from _values_in_toml(value, name)
+            if isinstance(value, str):
+                yield _Option(section, name, value)
+            yield from _options_in_toml(value, name)
     elif isinstance(part, list):
         for inner in part:
-            yield from _values_in_toml(inner)
+            yield from _options_in_toml(inner)
 
 
-def _values_in_ini(text: str) -> list[str]:
+def _options_in_ini(text: str) -> list[_Option]:
     parser = configparser.RawConfigParser(strict=False)
     parser.optionxform = _bare  # type: ignore[assignment,method-assign]  # names keep their case, as in pytest
     with contextlib.suppress(configparser.ParsingError):  # the parser keeps all good lines
         parser.read_file(["[above the first section]", *text.splitlines()])
-    return [value for section in parser.values() for name, value in section.items() if _is_setting(name, section.name)]
+    return [_Option(section.name, name, value) for section in parser.values() for name, value in section.items()]
 
 
-def _is_setting(name: str, section: str) -> bool:
+def _is_of_pytest(option: _Option) -> bool:
+    return bool(_PYTEST_SECTION.fullmatch(option.section.strip()))
+
+
+def _is_setting(option: _Option) -> bool:
     """In pytest's own sections, capitals and a hyphen count too. Elsewhere, such a name belongs to another tool."""
-    return (_normalized(name) if section in _PYTEST_SECTION_NAMES else name) == SETTING
+    return (_normalized(option.name) if _is_of_pytest(option) else option.name) == SETTING
+
+
+def _values_of_similar_lines(options: list[_Option]) -> Iterator[str]:
+    """In pytest's own sections: of misspelt names, and of lines that are indented below another setting."""
+    for option in filter(_is_of_pytest, options):
+        if _normalized(option.name).endswith((SETTING, _STEM)):
+            yield option.value
+        for line in _INDENTED_LINE.finditer(option.value):
+            is_marker = option.name == "markers" and line["sign"] == ":"
+            if not is_marker:
+                yield line["value"]
 
 
 def _normalized(text: str) -> str:
