@@ -76,6 +76,18 @@ async def test_connections_share_a_context_until_a_file_changes(tmp_path, nodes,
         assert len(made) == contexts
 
 
+@pytest.mark.parametrize("broken", ["own.crt", "own.key"])
+def test_a_malformed_file_is_named(tmp_path, broken) -> None:
+    """A good key is not blamed."""
+    own = trustme.CA().issue_cert("app")
+    own.cert_chain_pems[0].write_to_path(tmp_path / "own.crt")
+    own.private_key_pem.write_to_path(tmp_path / "own.key")
+    (tmp_path / broken).write_text("no PEM")
+    with pytest.raises(OSError, match=broken) as found:
+        Tls(None, str(tmp_path / "own.crt"), str(tmp_path / "own.key")).context()
+    assert ("own.key" in str(found.value)) == (broken == "own.key")
+
+
 def test_a_url_says_how_to_encrypt() -> None:
     """kvorums:// means TLS; files without it are a mistake, not a plain connection."""
     assert parse("kvorum://a").tls is None

@@ -92,9 +92,22 @@ class Tls:
         else:
             self._use(self.ca_file, lambda: context.load_verify_locations(self.ca_file))
         if self.cert_file is not None:
-            own = self.cert_file
-            self._use(own, lambda: context.load_cert_chain(own, self.key_file, password=""))
+            self._load_own(context, self.cert_file)
         return context
+
+    def _load_own(self, context: ssl.SSLContext, cert_file: str) -> None:
+        try:
+            self._use(cert_file, lambda: context.load_cert_chain(cert_file, self.key_file, password=""))
+        except OSError as problem:
+            if self.key_file is None or not Path(cert_file).is_file():
+                raise
+            # OpenSSL names no file. If the certificate can be read alone, the fault is probably in the key.
+            self._use(cert_file, lambda: _new_context(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cert_file))
+            text = (
+                f"cannot use the certificates in {absolute(cert_file)} with the key in {absolute(self.key_file)}: "
+                f"{problem.__cause__}; the key must be PEM in ASCII, without a password, and match the certificate"
+            )
+            raise OSError(text) from problem.__cause__
 
     @staticmethod
     def _use(path: str, read: Callable[[], None]) -> None:

@@ -21,6 +21,8 @@ class Flaw(Enum):
 
     NO_SERVER = auto()
     """Nobody can connect to the node."""
+    BAD_CHAIN = auto()
+    """The certificate itself is good. Clients may know another chain for it."""
     NO_CLIENT = auto()
     OTHER_AUTHORITY = auto()
     OTHER_NAME = auto()

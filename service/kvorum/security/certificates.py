@@ -8,14 +8,16 @@ Only new connections use what was read last; open ones go on with what they bega
 from __future__ import annotations
 
 import contextlib
-import re
 import ssl
+import time
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import structlog
 
 from kvorum.core.errors import StartupError
+from kvorum.security._pem import certificates_in, evident_fault, fault_of_certificates
+from kvorum.security._pipes import readable, receive
 from kvorum.security._trial import Ends, Flaw, find_flaws, other_name
 
 if TYPE_CHECKING:
@@ -28,8 +30,7 @@ log = structlog.get_logger("kvorum.security")
 LOOK_S: Final = 10.0
 """How often the files are compared with what was read."""
 
-_PEM_LABELS: Final = ("CERTIFICATE", "PRIVATE KEY", "CERTIFICATE")
-"""In the order of `Files`."""
+_OTHER_KEY: Final = frozenset({"KEY_VALUES_MISMATCH", "KEY_TYPE_MISMATCH", "NO_CERTIFICATE_ASSIGNED"})
 _TOO_WEAK: Final = frozenset({"EE_KEY_TOO_SMALL", "CA_KEY_TOO_SMALL", "CA_MD_TOO_WEAK"})
 
 
@@ -112,7 +113,7 @@ class _Context(ssl.SSLContext):
 
 
 class _NamelessError(ValueError):
-    """A node's certificate names no host; the text says how to make one that does."""
+    """A node's certificate has no readable name of a host. The text names the file."""
 
 
 class Files(NamedTuple):
@@ -128,22 +129,32 @@ class Files(NamedTuple):
 class _Reading:
     """What the files held at one moment."""
 
-    def __init__(self, files: Files) -> None:
-        self.chain = _certificates(files.certificate)
+    def __init__(self, files: Files, *, for_peers: bool) -> None:
+        from cryptography.hazmat.primitives.serialization import Encoding  # noqa: PLC0415  # only with TLS
+
+        for path in dict.fromkeys(filter(None, files)):
+            receive(path)
+        self.chain = certificates_in(files.certificate)
         self.certificate = Certificate("", _names(self.chain[0], files.certificate))
         self.expires = {"certificate": _expiry(self.chain)}
-        self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, files)
-        self.dialling = self._real = None
+        self.accepting = _context(ssl.PROTOCOL_TLS_SERVER, *files)
+        self.dialling = self._real = self._without_chain = None
         if files.authority is not None:
-            self.expires["authority"] = _expiry(_certificates(files.authority))
-            self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, files)
-            self._real = Ends(self.accepting, _context(ssl.PROTOCOL_TLS_CLIENT, files))
-        own = files._replace(authority=files.certificate)
-        self._trusting = Ends(_context(ssl.PROTOCOL_TLS_SERVER, own), _context(ssl.PROTOCOL_TLS_CLIENT, own))
+            self.expires["authority"] = _expiry(certificates_in(files.authority))
+            self.dialling = _context(ssl.PROTOCOL_TLS_CLIENT, *files)
+            self._real = Ends(self.accepting, _context(ssl.PROTOCOL_TLS_CLIENT, *files))
+        self._trusting = _trusting_ends(files.certificate, files.key)
+        if not for_peers:
+            with contextlib.suppress(OSError):  # as on a system without /dev/fd: a trial must stop no start
+                self._without_chain = _trusting_ends(self.chain[0].public_bytes(Encoding.PEM), files.key)
 
     def flaws(self, host: str | None) -> dict[Flaw, str]:
         """See `find_flaws`."""
         flaws = find_flaws(self._real, self._trusting, host)
+        alone = self._without_chain
+        if Flaw.NO_SERVER in flaws and alone and Flaw.NO_SERVER not in find_flaws(None, alone, None):
+            del flaws[Flaw.NO_SERVER]
+            flaws[Flaw.BAD_CHAIN] = "has a CA that has expired, or is not valid: clients need another chain for it"
         if host is not None and not self.certificate.covers(host):  # as a node checks its callers
             flaws[Flaw.OTHER_NAME] = other_name(host)
         return flaws
@@ -171,25 +182,30 @@ class Credentials:
             StartupError: One cannot be read, or they do not belong together.
         """
         self._files, self._host = files, host
+        self._for_peers = for_peers
         self._harmful = set(Flaw) if for_peers else {Flaw.NO_SERVER}
+        """The flaws for which a renewal is refused."""
+        self._alarming = self._harmful | {Flaw.BAD_CHAIN}
+        self._flaws: dict[Flaw, str] = {}
         self.reload_failures = 0
         """Changed files that could not be used; the former ones are used meanwhile."""
         self._stamps = self._look()
         try:
-            reading = _Reading(files)
+            reading = _Reading(files, for_peers=for_peers)
         except (OSError, ValueError) as problem:
             raise StartupError(self._why(problem)) from problem
         self._use(reading, reading.flaws(host))
 
     def refresh(self, *, always: bool = False) -> None:
         """Read the files again if they have changed or were bad. Worse files are reported, and change nothing."""
+        self._notice_expiry()
         stamps = self._look()
         is_news = always or stamps != self._stamps
         if not is_news and not self.is_bad:
             return
         self._stamps = stamps
         try:
-            reading = _Reading(self._files)
+            reading = _Reading(self._files, for_peers=self._for_peers)
             flaws = reading.flaws(self._host)
             harm = self._harm(reading, flaws)
         except (OSError, ValueError) as problem:
@@ -204,15 +220,24 @@ class Credentials:
             log.info("new certificates are in use", expires=int(min(self.expires.values())))
             self.warn()
 
+    def _notice_expiry(self) -> None:
+        """Try the certificate in use again once a date has passed. An expired CA in a bundle may do no harm."""
+        if time.time() < min(self.expires.values()):
+            return
+        flaws = self._reading.flaws(self._host)
+        if flaws != self._flaws:
+            self._flaws = flaws
+            self.warn()
+
     @property
     def is_bad(self) -> bool:
         """Whether the files were refused, or are in use although others would refuse them."""
-        return bool(self._refusal or self._flaws.keys() & self._harmful)
+        return bool(self._refusal or self._flaws.keys() & self._alarming)
 
     @property
     def warnings(self) -> list[str]:
         """What an operator should know about the certificate in use."""
-        return self._describe(self._flaws, self._harmful | {Flaw.OTHER_NAME})
+        return self._describe(self._flaws, self._alarming | {Flaw.OTHER_NAME})
 
     def warn(self) -> None:
         """Log the `warnings`."""
@@ -227,10 +252,13 @@ class Credentials:
         former = self._reading.flaws(self._host)
         if Flaw.NO_SERVER in former:  # as after its expiry: nothing is left to protect
             return ""
-        is_verified = reading.dialling is not None and Flaw.OTHER_AUTHORITY not in flaws
-        if not is_verified and reading.lacks_intermediate_of(self._reading):
+        if self._for_peers and self._loses_intermediate(reading, flaws):
             return f"{self._files.certificate} lacks the intermediate certificate that the former file had"
         return "; ".join(self._describe(flaws, self._harmful - former.keys()))
+
+    def _loses_intermediate(self, reading: _Reading, flaws: dict[Flaw, str]) -> bool:
+        is_verified = reading.dialling is not None and Flaw.OTHER_AUTHORITY not in flaws
+        return not is_verified and reading.lacks_intermediate_of(self._reading)
 
     def _refuse(self, reason: str, *, is_news: bool) -> None:
         if is_news or reason != self._refusal:
@@ -242,12 +270,14 @@ class Credentials:
         """Log changes that may be planned, but lock out a client that is not prepared."""
         if lost := [name for _, name in self.certificate.names if not reading.certificate.covers(name)]:
             log.warning("the new certificate lacks names of the former one: clients can't call these", names=lost)
-        if Flaw.OTHER_AUTHORITY in flaws.keys() - self._flaws.keys():
+        if self._loses_intermediate(reading, flaws):
+            log.warning("the new certificate lacks the intermediate certificate of the former one: clients need that")
+        elif Flaw.OTHER_AUTHORITY in flaws.keys() - self._flaws.keys():
             log.warning("the new certificate is not signed by a CA in ca_file: clients need its CA")
 
     def _use(self, reading: _Reading, flaws: dict[Flaw, str]) -> None:
         self._reading = reading
-        self._flaws: dict[Flaw, str] = flaws
+        self._flaws = flaws
         self._refusal = ""
         self.dialling = reading.dialling
         """For connections to peers, whose certificate and name are checked; None without a CA."""
@@ -265,53 +295,50 @@ class Credentials:
     def _why(self, problem: Exception) -> str:
         if isinstance(problem, _NamelessError):
             return f"[tls] {problem}"
-        names = ", ".join(str(path) for path in self._files if path is not None)
+        for path in (self._files.certificate, self._files.authority):
+            if path is not None and (fault := fault_of_certificates(path)):
+                return f"[tls] {path} {fault}"
         reason = problem.reason if isinstance(problem, ssl.SSLError) else None
-        if reason == "KEY_VALUES_MISMATCH":
+        if reason in _OTHER_KEY:
             return f"[tls] {self._files.key} is not the key of the certificate in {self._files.certificate}"
         if reason in _TOO_WEAK:
             return f"[tls] a key or signature in {self._files.certificate} is too weak: use RSA 2048 or EC, and SHA-256"
-        for path, label in zip(self._files, _PEM_LABELS, strict=True):
-            if path is not None and (fault := _fault_of_file(path, label)):
-                return f"[tls] {path} {fault}"
-        return f"[tls] cannot use {names}: {problem}; they must be PEM files, and the key without a password"
-
-
-def _fault_of_file(path: Path, label: str) -> str:
-    """Why a file gives no PEM block with this label; empty if that is not evident."""
-    try:
-        data = path.read_bytes()
-    except OSError as problem:
-        return f"cannot be read: {problem.strerror}"
-    if b"-\0-\0" in data or (b"-----\r" in data and b"\n" not in data):
-        return "is UTF-16, or its lines end in CR alone: save it as ASCII, with line feeds"
-    if not re.search(f"-----END .*{label}-----".encode(), data):
-        return f"holds no complete {label.lower()} in PEM format"
-    if b"ENCRYPTED" in data:
-        return "has a password: remove the password with openssl pkey"
-    return ""
+        fault = evident_fault(self._files.key, "PRIVATE KEY")
+        fault = fault or "holds a malformed key, or the key of another certificate"
+        return f"[tls] {self._files.key} {fault}"
 
 
 def _stamp(path: Path) -> tuple[int, int, int] | None:
     try:
+        if path.is_fifo():  # its time changes whenever it is read
+            return None
         found = path.stat()
     except OSError:
         return None
     return found.st_ino, found.st_mtime_ns, found.st_size
 
 
-def _context(side: ssl._SSLMethod, files: Files) -> ssl.SSLContext:
+def _trusting_ends(certificates: Path | bytes, key: Path) -> Ends:
+    """Ends that trust the certificates which they show."""
+    server = _context(ssl.PROTOCOL_TLS_SERVER, certificates, key, authority=certificates)
+    client = _context(ssl.PROTOCOL_TLS_CLIENT, certificates, key, authority=certificates)
+    return Ends(server, client)
+
+
+def _context(side: ssl._SSLMethod, chain: Path | bytes, key: Path, authority: Path | bytes | None) -> ssl.SSLContext:
     """A context that shows this node's certificate, and trusts no CA but the given one."""
     context = _Context(side)
     context.sslobject_class = _Accepted if side == ssl.PROTOCOL_TLS_SERVER else _Tls
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.load_cert_chain(files.certificate, files.key, password="")  # or OpenSSL would ask the terminal for one
-    if files.authority is not None:
-        context.load_verify_locations(files.authority)
+    with readable(chain) as chain_file, readable(key) as key_file:
+        context.load_cert_chain(chain_file, key_file, password="")  # or OpenSSL would ask the terminal for one
+    if authority is not None:
+        with readable(authority) as authority_file:
+            context.load_verify_locations(authority_file)
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
     if side == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0  # a resumed session would not be checked against the present CA
-        context.verify_mode = ssl.CERT_NONE if files.authority is None else ssl.CERT_OPTIONAL
+        context.verify_mode = ssl.CERT_NONE if authority is None else ssl.CERT_OPTIONAL
     return context
 
 
@@ -326,8 +353,9 @@ def _names(certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], 
 
     try:
         extensions = certificate.extensions
-    except (x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as problem:
-        raise ValueError(str(problem)) from problem
+    except (ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType) as problem:
+        text = f"cannot use {path}: the certificate's extensions are malformed: {problem}"
+        raise _NamelessError(text) from problem
     found: list[tuple[str, str]] = []
     with contextlib.suppress(x509.ExtensionNotFound):
         names = extensions.get_extension_for_class(x509.SubjectAlternativeName).value
@@ -341,21 +369,6 @@ def _names(certificate: x509.Certificate, path: Path) -> tuple[tuple[str, str], 
         "In a chain, the node's certificate must come first"
     )
     raise _NamelessError(text)
-
-
-def _certificates(path: Path) -> list[x509.Certificate]:
-    """
-    Those in a file.
-
-    Raises:
-        ValueError: It holds no certificate.
-    """
-    from cryptography import x509  # noqa: PLC0415  # a node without TLS must not pay for it
-
-    try:
-        return x509.load_pem_x509_certificates(path.read_bytes())
-    except x509.InvalidVersion as problem:
-        raise ValueError(str(problem)) from problem
 
 
 def _expiry(certificates: list[x509.Certificate]) -> float:

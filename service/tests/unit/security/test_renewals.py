@@ -1,7 +1,12 @@
 """A node tries a certificate before it uses it."""
 
+import os
+import threading
+from datetime import UTC, datetime, timedelta
+
 import pytest
-from cryptography.hazmat.primitives import serialization
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
 from structlog.testing import CapturingLogger
 from typer.testing import CliRunner
 
@@ -73,14 +78,93 @@ def test_changes_that_clients_must_follow_are_logged(files, logged):
     assert "clients need its CA" in logged[1].args[0]
 
 
-def test_lost_intermediate_is_found_without_the_ca(files):
-    """As when a hook copies cert.pem in place of fullchain.pem."""
+@pytest.mark.parametrize(
+    ("held", "for_peers", "is_taken", "is_named"),
+    [
+        (None, False, True, True),
+        (OTHER, False, True, True),
+        (OTHER, True, False, True),
+        (INTERMEDIATE, True, True, False),
+    ],
+)
+def test_lost_intermediate_is_refused_only_for_peers(files, logged, held, for_peers, is_taken, is_named):
+    """As when a hook copies cert.pem in place of fullchain.pem. Clients may hold the intermediate CA."""
     issue(files, by=INTERMEDIATE)
     INTERMEDIATE.cert_pem.write_to_path(files.certificate, append=True)
-    without_ca, with_ca = Credentials(files._replace(authority=None)), Credentials(files, HOST, for_peers=True)
+    trust(files, held or ROOT)
+    node = Credentials(files if held else files._replace(authority=None), HOST, for_peers=for_peers)
     issue(files, by=INTERMEDIATE)
-    trust(files, INTERMEDIATE)
-    assert (takes(without_ca), takes(with_ca)) == (False, True)
+    assert (takes(node), node.is_bad, "lacks the intermediate" in str(logged)) == (is_taken, not is_taken, is_named)
+
+
+def expired_intermediate():
+    good = x509.load_pem_x509_certificate(INTERMEDIATE.cert_pem.bytes())
+    dates = [datetime.now(UTC) - timedelta(days=days) for days in (2, 1)]
+    draft = x509.CertificateBuilder(good.issuer, good.subject, good.public_key(), 1, *dates, [*good.extensions])
+    key = serialization.load_pem_private_key(ROOT.private_key_pem.bytes(), None)
+    return draft.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
+
+
+def test_expired_chain_is_refused_only_for_peers(files):
+    """Clients may hold a newer certificate of the same CA."""
+    without_ca, with_ca = Credentials(files._replace(authority=None)), Credentials(files)
+    member = Credentials(files, HOST, for_peers=True)
+    issue(files, by=INTERMEDIATE)
+    files.certificate.write_bytes(files.certificate.read_bytes() + expired_intermediate())
+    assert (takes(without_ca), takes(with_ca), takes(member)) == (True, True, False)
+    assert "clients need another chain" in without_ca.warnings[0]
+
+
+def test_expired_ca_that_is_not_needed_does_no_harm(files, logged):
+    """As after a change of the CA."""
+    files.authority.write_bytes(expired_intermediate() + ROOT.cert_pem.bytes())
+    node = Credentials(files, HOST, for_peers=True)
+    assert (takes(node, always=False), node.is_bad, logged) == (False, False, [])
+
+
+@pytest.mark.slow
+async def test_certificate_that_expires_in_use_is_reported_once(files, logged):
+    """Although no file changes."""
+    issue(files, seconds=(-DAY, 2))
+    node = Credentials(files)
+    node.warn()
+    await eventually(lambda: node.refresh() or node.is_bad)
+    node.refresh()
+    assert ["has expired" in line.kwargs["reason"] for line in logged] == [True]
+    issue(files)
+    assert (takes(node, always=False), node.is_bad) == (True, False)
+
+
+@pytest.mark.parametrize("part", Files._fields)
+def test_pipe_serves_every_reading(files, part):
+    """Its writer comes only once. A start reads twice, and SIGHUP reads again."""
+    path = getattr(files, part)
+    data = path.read_bytes()
+    path.unlink()
+    os.mkfifo(path)
+    threading.Thread(target=path.write_bytes, args=[data], daemon=True).start()
+    Credentials(files)
+    node = Credentials(files, HOST, for_peers=True)
+    assert (takes(node, always=False), takes(node), node.is_bad) == (False, True, False)
+
+
+@pytest.mark.parametrize("part", Files._fields)
+@pytest.mark.parametrize(
+    ("spoil", "words"),
+    [
+        (lambda text: text.rstrip() + text, "lacks a line break"),
+        (lambda text: text.replace("\n", "\\n"), "lacks a line break"),
+        (lambda text: "  " + text.replace("\n", "\n  "), "has indented lines"),
+        (lambda text: text[:50] + text[70:], "holds a"),
+    ],
+)
+def test_only_the_malformed_file_is_named(files, part, spoil, words):
+    """Joined with cat, copied from JSON or YAML, or with a gap."""
+    path = getattr(files, part)
+    path.write_text(spoil(path.read_text()))
+    with pytest.raises(StartupError, match=words) as refusal:
+        Credentials(files)
+    assert [each for each in files if str(each) in str(refusal.value)] == [path]
 
 
 def test_change_of_the_ca(files):
