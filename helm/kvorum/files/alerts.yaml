@@ -394,7 +394,7 @@ groups:
           severity: critical
         annotations:
           summary: a full store of kvorum is using up its reserve
-          description: "{{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} has {{ $value | humanizePercentage }} of its reserve left; at 50% workers may wait, and at 25% logins may fail."
+          description: "{{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} has {{ $value | humanizePercentage }} of its reserve left; at 50% workers may wait, and at 0% logins fail."
           runbook_url: docs/operations/runbooks.md#kvorumreservelow
 
       - alert: KvorumCertificateExpires

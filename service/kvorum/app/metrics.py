@@ -118,7 +118,7 @@ def reserve_metrics(reserve: Reserve) -> Iterable[Metric]:
     """What a full store still takes."""
     yield gauge(
         "kvorum_backend_reserve_bytes",
-        "By how much sessions and workers may grow the store once it is full.",
+        "By how much sessions and workers may grow the store once it is full. Workers get a further quarter.",
         reserve.size_bytes,
     )
     yield gauge(

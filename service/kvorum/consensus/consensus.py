@@ -155,6 +155,7 @@ class Consensus:
             tag_prefix=TAG.pack(dependencies.incarnation, self.nonce, 0)[:16],
             first_position=own_numbers,
         )
+        self.proposals.value_of = store.get
         self.reads = Reads(
             standing,
             self.timekeeper.is_current,

@@ -6,8 +6,11 @@ from enum import IntEnum
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.codec import RESERVE_AT, TAG_BYTES, decode_operation
+from kvorum.core.operations import AtomicCommit, MutationKind
+
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 STORE_COPIES: Final = 2
 """The bytes in the store for each byte of a write: as the current value, and as history."""
@@ -20,13 +23,10 @@ RESERVE_PARTS: Final = {b"work": _WORK, b"acks": _ACKS, b"sessions": _SESSIONS}
 """By the name that a commit gives: the number in its tag. A commit that names none has 0."""
 
 _FLOORS: Final = {_WORK: 1 / 8, _ACKS: 1 / 8, _SESSIONS: 0.0}
-"""The share of the reserve that only this part may use. So sessions lock no worker out."""
+"""What each part has for itself, on top of the reserve and as a share of it. So sessions lock no worker out."""
 
-_KEPT_FROM: Final = {_WORK: 3 / 8, _ACKS: 1 / 4, _SESSIONS: 0.0}
-"""The share that a part above its floor must leave, beside the other floors. So workers stop no login."""
-
-_CROWDING_SHARE: Final = 1 - sum(_FLOORS.values()) - _KEPT_FROM[_WORK]
-"""Sessions that use more of the reserve leave results only their floor."""
+_KEPT_FROM: Final = {_WORK: 1 / 2, _ACKS: 1 / 4, _SESSIONS: 0.0}
+"""The share of the reserve that a part above its floor must leave. So workers stop no login."""
 
 
 class Fullness(IntEnum):
@@ -52,18 +52,22 @@ class Reserve:
         self._spare_bytes = 0.0
         self._full_at: int | None = None
         self._used_bytes = dict.fromkeys(RESERVE_PARTS.values(), 0)
+        self._acked_bytes = 0
+        """What acks have deleted, and results have not got back yet."""
 
     @property
     def left_bytes(self) -> float:
-        """For all parts together."""
-        return max(0.0, min(self.size_bytes - sum(self._used_bytes.values()), self._spare_bytes))
+        """Without the workers' floors. Sessions can use all of it."""
+        total_bytes = self.size_bytes * (1 + sum(_FLOORS.values()))
+        unused_bytes = min(total_bytes - sum(self._used_bytes.values()), self._spare_bytes)
+        return max(0.0, unused_bytes - sum(map(self._floor_left, _FLOORS)))
 
     def look(self, size_bytes: float, stored_bytes: int, spare_bytes: float, *, is_in_use: bool) -> None:
         """
         Update what is left.
 
         Args:
-            size_bytes: Of the whole reserve.
+            size_bytes: Of the reserve, without the workers' floors.
             stored_bytes: Of the store, with what is not in its files yet.
             spare_bytes: What the volume can give at most.
             is_in_use: Whether this node leads a full store.
@@ -73,6 +77,7 @@ class Reserve:
         if not is_in_use:
             self._full_at = None
             self._refill(used_bytes)
+            self._acked_bytes = 0
         elif self._full_at is None:
             self._full_at = stored_bytes - used_bytes  # a new leader takes writes before its first look
         else:
@@ -80,12 +85,36 @@ class Reserve:
             self._refill(max(0, used_bytes - grown_bytes))
 
     def _refill(self, freed_bytes: int) -> None:
-        """Acks come first, as they leave nothing that lasts. Results come last, unless sessions crowd them out."""
-        is_crowded = self._used_bytes[_SESSIONS] > _CROWDING_SHARE * self.size_bytes
-        for part in (_ACKS, _WORK, _SESSIONS) if is_crowded else (_ACKS, _SESSIONS, _WORK):
-            returned_bytes = min(freed_bytes, self._used_bytes[part])
-            self._used_bytes[part] -= returned_bytes
-            freed_bytes -= returned_bytes
+        """Acks come first, as they leave nothing that lasts. Before sessions, results get only what acks have freed."""
+        freed_bytes -= self._give_back(_ACKS, freed_bytes)
+        earned_bytes = self._give_back(_WORK, min(freed_bytes, self._acked_bytes))
+        self._acked_bytes -= earned_bytes
+        freed_bytes -= earned_bytes
+        freed_bytes -= self._give_back(_SESSIONS, freed_bytes)
+        self._give_back(_WORK, freed_bytes)
+
+    def _give_back(self, part: int, most_bytes: int) -> int:
+        returned_bytes = min(most_bytes, self._used_bytes[part])
+        self._used_bytes[part] -= returned_bytes
+        return returned_bytes
+
+    def count_deletes(self, payload: bytes, value_of: Callable[[bytes, bytes], bytes | None]) -> None:
+        """If a proposal is an ack, count the space that it frees. Values are read only while results can use more."""
+        wanted_bytes = self._used_bytes[_WORK] + _FLOORS[_WORK] * self.size_bytes - self._acked_bytes
+        if payload[RESERVE_AT] != _ACKS or wanted_bytes <= 0:
+            return
+        commit = decode_operation(payload, TAG_BYTES)
+        if not isinstance(commit, AtomicCommit):
+            return
+        deletes = [each for each in commit.mutations if each.kind == MutationKind.DELETE]
+        writes = [each for each in commit.mutations if each.kind != MutationKind.DELETE]
+        freed_bytes = -STORE_COPIES * sum(len(each.key) + len(each.value) for each in writes)
+        for delete in deletes:
+            if (value := value_of(delete.family, delete.key)) is not None:
+                freed_bytes += STORE_COPIES * (len(delete.key) + len(value))
+            if freed_bytes >= wanted_bytes:
+                break
+        self._acked_bytes += max(0, freed_bytes)
 
     def take(self, part: int, write_bytes: int) -> bool:
         """Return whether a write fits into its part, and count the write if so."""
@@ -96,13 +125,13 @@ class Reserve:
         self._spare_bytes -= needed_bytes
         return True
 
+    def _floor_left(self, part: int) -> float:
+        return max(0.0, _FLOORS[part] * self.size_bytes - self._used_bytes[part])
+
     def _room_of(self, part: int) -> float:
-        floors_left = {
-            each: max(0.0, _FLOORS[each] * self.size_bytes - used) for each, used in self._used_bytes.items()
-        }
-        shared_bytes = self.left_bytes - sum(floors_left.values()) - _KEPT_FROM[part] * self.size_bytes
-        spare_bytes = self._spare_bytes if part == _ACKS else self._spare_bytes - floors_left[_ACKS]
-        return min(floors_left[part] + max(0.0, shared_bytes), spare_bytes)
+        shared_bytes = max(0.0, self.left_bytes - _KEPT_FROM[part] * self.size_bytes)
+        spare_bytes = self._spare_bytes if part == _ACKS else self._spare_bytes - self._floor_left(_ACKS)
+        return min(self._floor_left(part) + shared_bytes, spare_bytes)
 
 
 def writable_bytes(own: Fullness, own_bytes: float, others: Iterable[Fullness], quorum: int) -> float:

@@ -862,7 +862,7 @@ tests:
           - exp_labels: {severity: critical, namespace: db, job: bad, pod: k-0}
             exp_annotations:
               summary: a full store of kvorum is using up its reserve
-              description: "k-0 in db/bad has 74% of its reserve left; at 50% workers may wait, and at 25% logins may fail."
+              description: "k-0 in db/bad has 74% of its reserve left; at 50% workers may wait, and at 0% logins fail."
               runbook_url: docs/operations/runbooks.md#kvorumreservelow
 
   # KvorumQuotaLow: More than 80 % of the quota; exactly 80 %; a large store without a quota.

@@ -15,6 +15,7 @@ applies them and answers from its own apply, whoever led. Three rules make outco
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from collections import deque
 from itertools import islice
@@ -24,7 +25,7 @@ from kvorum.consensus.base import frames
 from kvorum.consensus.requests.grouping import GROUP_FROM, Grouping
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, operation_flaw, passes_quota
 from kvorum.core.entries import HEADER_BYTES
-from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.errors import ErrorCode, KvorumError, Refusal
 from kvorum.core.limits import (
     APPEND_BYTES_MAX,
     ENTRY_BYTES_MAX,
@@ -129,6 +130,8 @@ class Proposals:
     """How many more bytes of writes the volumes can take for certain. Deletes and locks pass beyond that."""
     look_at_space: Callable[[], None]
     """Updates `room_bytes`; set by whoever sets that."""
+    value_of: Callable[[bytes, bytes], bytes | None]
+    """Reads the store by family and key, for the reserve."""
 
     def __init__(
         self,
@@ -326,7 +329,11 @@ class Proposals:
         return payloads, total, meets_overdue
 
     def _passes_when_full(self, payload: bytes) -> bool:
-        return passes_quota(payload, TAG_BYTES) or self.reserve.take(payload[RESERVE_AT], len(payload))
+        passes = passes_quota(payload, TAG_BYTES) or self.reserve.take(payload[RESERVE_AT], len(payload))
+        if passes:
+            with contextlib.suppress(KvorumError):  # a store that can't be read must not lose the proposal
+                self.reserve.count_deletes(payload, self.value_of)
+        return passes
 
     def _delete_overdue(self, room: int) -> None:
         """

@@ -5,6 +5,8 @@ from math import inf
 
 import pytest
 
+from kvorum.core.codec import TAG_BYTES, encode_operation
+from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
 from kvorum.core.space import RESERVE_PARTS, Reserve
 
 WORK, ACKS, SESSIONS = (RESERVE_PARTS[name] for name in (b"work", b"acks", b"sessions"))
@@ -21,6 +23,12 @@ def use_up(reserve, part):
     return 2 * sum(reserve.take(part, 1) for _ in range(100))
 
 
+def ack(reserve, message_bytes, *more, part=ACKS):
+    """Delete a message of this size, with its key."""
+    commit = AtomicCommit(0, (Mutation(MutationKind.DELETE, b"", b"m"), *more))
+    reserve.count_deletes(bytes([part] * TAG_BYTES) + encode_operation(commit), lambda *_: bytes(message_bytes - 1))
+
+
 @pytest.fixture
 def reserve():
     reserve = Reserve()
@@ -30,16 +38,16 @@ def reserve():
 
 @pytest.mark.parametrize("order", [*permutations((WORK, ACKS, SESSIONS))])
 def test_each_part_has_a_floor_whoever_comes_first(reserve, order):
-    """Together they get the reserve, and no more."""
+    """Together they get the reserve and the floors, and no more."""
     got = {part: use_up(reserve, part) for part in order}
 
-    assert got[order[0]] == {WORK: 40, ACKS: 50, SESSIONS: 60}[order[0]]
+    assert got[order[0]] == {WORK: 50, ACKS: 70, SESSIONS: 80}[order[0]]
     assert min(got[WORK], got[ACKS]) >= 10
     assert got[SESSIONS] >= 20
-    assert sum(got.values()) == 80
+    assert sum(got.values()) == 100
 
 
-@pytest.mark.parametrize(("before", "after"), [(20, 20), (50, 10)])
+@pytest.mark.parametrize(("before", "after"), [(20, 20), (50, 20), (70, 10)])
 def test_workers_leave_sessions_their_last_quarter(reserve, before, after):
     """Also if sessions have used as much already."""
     assert reserve.take(SESSIONS, before // 2)
@@ -54,7 +62,7 @@ def test_growth_from_deletes_and_expiry_uses_nothing(reserve):
     assert reserve.take(SESSIONS, 5)
 
     assert [left_after(reserve, FULL + grown) for grown in (10, 900, 10, 900)] == [70] * 4
-    assert use_up(reserve, SESSIONS) == 50
+    assert use_up(reserve, SESSIONS) == 70
 
 
 def test_reclaimed_space_refills_the_reserve(reserve):
@@ -71,22 +79,34 @@ def test_sessions_do_not_get_the_space_that_workers_give_back(reserve):
     stored = FULL + use_up(reserve, SESSIONS)
     for _ in range(3):
         assert (use_up(reserve, SESSIONS), use_up(reserve, ACKS), use_up(reserve, WORK)) == (0, 10, 10)
+        ack(reserve, 5)
         left_after(reserve, stored)
+
+
+def test_large_results_take_no_space_of_sessions_that_end(reserve):
+    """Results get only what their messages have freed. A claim moves a message, and so frees nothing."""
+    stored = FULL + use_up(reserve, SESSIONS) + use_up(reserve, WORK)
+    for _ in range(10):
+        ack(reserve, 1)
+        ack(reserve, 9, Mutation(MutationKind.SET, b"", b"h", bytes(8)))
+        ack(reserve, 9, part=SESSIONS)
+        left_after(reserve, stored - 22)
+        assert (use_up(reserve, WORK), use_up(reserve, SESSIONS)) == (2, 20)
 
 
 def test_results_do_not_get_the_space_that_sessions_give_back(reserve):
     """Else the workers would stop logins in the end."""
     stored = FULL + use_up(reserve, WORK)
     for _ in range(3):
-        assert (use_up(reserve, WORK), use_up(reserve, SESSIONS)) == (0, 30)
+        assert (use_up(reserve, WORK), use_up(reserve, SESSIONS)) == (0, 40)
         left_after(reserve, stored)
 
 
 def test_the_volume_bounds_the_reserve(reserve):
     """Also before the store is found full, since a burst can come between two looks. Acks get the last bytes."""
-    assert [left_after(reserve, FULL, spare) for spare in (30, -5)] == [30, 0]
+    assert [left_after(reserve, FULL, spare) for spare in (30, -5)] == [10, 0]
     assert not reserve.take(ACKS, 1)
-    assert left_after(reserve, 0, 30, is_in_use=False) == 30
+    assert left_after(reserve, 0, 30, is_in_use=False) == 10
     assert [use_up(reserve, part) for part in (0, 77, SESSIONS)] == [0, 0, 10]
     left_after(reserve, 0, 8, is_in_use=False)
     assert [use_up(reserve, part) for part in (SESSIONS, WORK, ACKS)] == [0, 0, 8]

@@ -14,7 +14,7 @@ from kvorum.consensus.requests.proposals import Proposals
 from kvorum.core.cluster import Member
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, encode_delete, encode_operation, encode_set, identified
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind
-from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
 from kvorum.core.limits import ENTRY_BYTES_MAX, FORWARDED_BYTES_MAX
 from kvorum.core.operations import APPLIED, AtomicCommit, Mutation, MutationKind
 from kvorum.core.space import RESERVE_PARTS, STORE_COPIES
@@ -121,7 +121,7 @@ class FakeHost:
 
 def build(node_id: int = 0, *, first_position: int = 0) -> tuple[FakeHost, Proposals]:
     host = FakeHost(node_id)
-    return host, Proposals(
+    subject = Proposals(
         host,
         host,
         host,
@@ -132,6 +132,8 @@ def build(node_id: int = 0, *, first_position: int = 0) -> tuple[FakeHost, Propo
         tag_prefix=PREFIX,
         first_position=first_position,
     )
+    subject.value_of = lambda *_: None
+    return host, subject
 
 
 def propose(subject: Proposals, host: FakeHost, count: int) -> list[Waiter]:
@@ -665,7 +667,7 @@ def test_quota_refuses_what_sets_a_value_and_never_a_delete(*, forwarded: bool):
 
 @pytest.mark.parametrize("is_disk", [False, True], ids=["quota", "disk"])
 def test_each_part_of_the_reserve_leaves_room_for_the_next(*, is_disk: bool):
-    """Results get half, acks another quarter, sessions the rest, and other writes nothing."""
+    """Beside their floors, results get half and acks another quarter. Sessions get the rest, and others nothing."""
     host, subject = build()
     host.leader = 0
     subject.over_quota, subject.room_bytes, subject.look_at_space = not is_disk, 0, lambda: None
@@ -673,15 +675,38 @@ def test_each_part_of_the_reserve_leaves_room_for_the_next(*, is_disk: bool):
     subject.reserve.look(8 * STORE_COPIES * (TAG_BYTES + len(body)), 0, math.inf, is_in_use=True)
     taken = {}
     for name in (b"", b"work", b"acks", b"sessions"):
-        taken[name] = [Waiter() for _ in range(5)]
+        taken[name] = [Waiter() for _ in range(6)]
         for waiter in taken[name]:
             waiter.reserve = RESERVE_PARTS.get(name, 0)
             subject.propose(body, waiter, 0.0, DEADLINE_S)
         subject.flush()
 
     refused = [[waiter.code for waiter in each].count(ErrorCode.QUOTA_EXCEEDED) for each in taken.values()]
-    assert refused == [5, 1, 3, 3]
-    assert [payload[RESERVE_AT] for payload in host.appended] == [1, 1, 1, 1, 2, 2, 3, 3]
+    assert refused == [6, 1, 3, 4]
+    assert [payload[RESERVE_AT] for payload in host.appended] == [1, 1, 1, 1, 1, 2, 2, 2, 3, 3]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_ack_in_a_full_store_earns_room_for_results(*, is_damaged: bool):
+    """If the message can't be read, the ack passes all the same."""
+
+    def value_of(_family: bytes, _key: bytes) -> bytes:
+        if is_damaged:
+            raise StorageFailedError
+        return bytes(50)
+
+    host, subject = build()
+    host.leader, subject.over_quota, subject.value_of = 0, True, value_of
+    reserve, ack = subject.reserve, Waiter()
+    reserve.look(800, 0, math.inf, is_in_use=True)
+    assert [reserve.take(RESERVE_PARTS[b"sessions"], 400), reserve.take(RESERVE_PARTS[b"work"], 50)] == [True, True]
+    ack.reserve = RESERVE_PARTS[b"acks"]
+    commit = AtomicCommit(0, (Mutation(MutationKind.DELETE, b"", b"message"),))
+    subject.propose(encode_operation(commit), ack, 0.0, DEADLINE_S)
+    subject.flush()
+    reserve.look(800, 800, math.inf, is_in_use=True)
+
+    assert (len(host.appended), reserve.take(RESERVE_PARTS[b"work"], 50)) == (1, not is_damaged)
 
 
 def test_forward_that_expires_while_the_leader_is_silent_is_refused_once_it_speaks():
