@@ -41,6 +41,8 @@ def limit(folder, *values, file=""):
         ("cache: {maxBytes: 1G}", 10**9),
         ("cache: {maxBytes: 200 MB}", 200 * 10**6),
         ("cache: {maxBytes: 536870913}", 512 * MI + 1),
+        ("cache: {maxBytes: 64mb}", 64 * 10**6),
+        ("cache: {maxBytes: 1_024 kib}", MI),
         ("cache: {maxBytes: 0}", 0),
         ("{cache: {maxBytes: 64Gi}, resources: {limits: null}}", 65536 * MI),
         ("{cache: {maxBytes: 1Mi}, config: {cache: {max_bytes: 4294967296}}}", 4096 * MI),

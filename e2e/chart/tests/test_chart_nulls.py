@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from cluster.release import CHART
-from cluster.rendering import needs_helm, objects, one_worker, render, template
+from cluster.rendering import needs_helm, notes, objects, one_worker, render, template
 
 pytestmark = [needs_helm, one_worker]
 
@@ -52,6 +52,20 @@ def test_null_takes_back_a_key_of_an_earlier_file():
     taken_back = "config.wal=null,config.http.admin=null,podLabels.a=null,resources.limits.cpu=null"
 
     assert render(taken_back, file=file) == render()
+
+
+@pytest.mark.parametrize("preset", ["soft", "hard"])
+def test_null_removes_the_preset_of_anti_affinity(preset):
+    """With the preset hard, pods on a single machine would stay Pending."""
+    assert "podAntiAffinity" not in template(f"affinityPreset={preset}", file="affinity: {podAntiAffinity: null}")
+
+
+def test_notes_name_the_protections_that_an_empty_heading_removes():
+    """A value that is switched off on purpose is not among them."""
+    said = notes("checkConfig=false", file="probes:\npodDisruptionBudget:\n")
+
+    assert "protections: probes.startup, probes.readiness, probes.liveness, podDisruptionBudget.enabled.\n" in said
+    assert "null has removed" not in notes()
 
 
 def test_parent_chart_may_set_null(tmp_path):

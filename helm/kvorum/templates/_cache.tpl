@@ -3,7 +3,7 @@ The memory cache, and its place in the pod's memory (docs/operations/production.
 bytes. A node takes its usual memory, and 1.3 times the cache's limit.
 */}}
 
-{{/* The bytes of a size in config, as a node reads it. */}}
+{{/* The bytes of a size, as a node reads it. */}}
 {{- define "kvorum.cache.setting" -}}
 {{- $text := toString . | nospace | upper | replace "I" "i" | replace "_" "" -}}
 {{- include "kvorum.bytes" (trimSuffix "B" $text) -}}
@@ -36,12 +36,14 @@ store, which does not fill RocksDB's share. Such a pod still gets a sixteenth of
 
 {{/* The value cache.maxBytes, checked; empty if it is not set. */}}
 {{- define "kvorum.cache.wanted" -}}
-{{- $given := toString .Values.cache.maxBytes -}}
+{{- $given := toString .Values.cache.maxBytes | trim -}}
 {{- if $given -}}
-{{- if not (regexMatch "^[0-9]+(\\.[0-9]+)?([eE]\\+?[0-9]+)? ?(k|[KMGT]i?)?B?$" $given) -}}
+{{- $isSize := regexMatch "^[0-9]+(_[0-9]{3})*(\\.[0-9]+)?(e\\+?[0-9]+)? *([kmgt]i?)?b?$" (lower $given) -}}
+{{- /* Kubernetes reads 64m as 0.064, so a node refuses that too. */ -}}
+{{- if or (not $isSize) (hasSuffix "m" $given) -}}
 {{- fail (printf "cache.maxBytes: %q is no size. Write it as in 512Mi, 1.5Gi or 1G, or as a number of bytes." $given) -}}
 {{- end -}}
-{{- $bytes := include "kvorum.bytes" ($given | nospace | trimSuffix "B") | int64 -}}
+{{- $bytes := include "kvorum.cache.setting" $given | int64 -}}
 {{- $isOff := regexMatch "^[0.]+[^0-9]*$" $given -}}
 {{- if and (not $isOff) (or (lt $bytes 0x10000) (gt $bytes 0x10000000000)) -}}
 {{- fail (printf "cache.maxBytes: %s is not between 64Ki and 1Ti. A number without a unit counts bytes, and 0 switches the cache off." $given) -}}

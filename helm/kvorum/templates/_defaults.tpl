@@ -10,6 +10,10 @@ replaces values.yaml by that of the installed chart. Both come from fallback-val
 {{- if hasKey .Values "reviewTokens" -}}
 {{- $_ := unset $fallbacks.storage "quotaShare" -}}
 {{- end -}}
+{{- /* A podAntiAffinity replaces the preset, also if it is null. */ -}}
+{{- if hasKey (.Values.affinity | default dict) "podAntiAffinity" -}}
+{{- $_ := set .Values "affinityPreset" "none" -}}
+{{- end -}}
 {{- include "kvorum.dropNulls" (omit .Values "global") -}}
 {{- include "kvorum.fill" (list .Values $fallbacks) -}}
 {{- include "kvorum.keepTlsStep" . -}}

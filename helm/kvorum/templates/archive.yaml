@@ -1,13 +1,12 @@
 {{- include "kvorum.defaults" . }}
+{{- include "kvorum.checkTime" (list "backup.archive.every" .Values.backup.archive.every 1) }}
+{{- include "kvorum.checkTime" (list "backup.archive.backupEvery" .Values.backup.archive.backupEvery 1) }}
 
 {{- /* When a release is deleted, the nodes go on serving while they drain, and then hand the leadership on. */}}
 {{- define "kvorum.archive.lingerSeconds" -}}
 {{- $drain := dig "discovery" "drain_seconds" 3 (.Values.config | default dict) -}}
 {{- if kindIs "string" $drain -}}
-{{- /* Helm reads a duration only to move a date, and only with short units. */ -}}
-{{- $duration := regexReplaceAll "(ec|in)[a-z]*|illi|and|[ ,]" (lower $drain) "" -}}
-{{- $start := toDate "2006" "2000" -}}
-{{- $drain = sub (dateModify $duration $start | unixEpoch) (unixEpoch $start) -}}
+{{- $drain = include "kvorum.seconds" $drain | default $drain -}}
 {{- end -}}
 {{- add 7 (int $drain) -}}
 {{- end -}}

@@ -1,4 +1,6 @@
 {{- include "kvorum.defaults" . }}
+{{- include "kvorum.checkTime" (list "backup.keepFor" .Values.backup.keepFor 0) }}
+{{- include "kvorum.checkTime" (list "backup.maxAge" .Values.backup.maxAge 0) }}
 
 {{- define "kvorum.backup.name" -}}{{ include "kvorum.jobName" (list . "backup") }}{{- end -}}
 {{- define "kvorum.backup.claim" -}}{{ .Values.backup.volume.existingClaim | default (include "kvorum.backup.name" .) }}{{- end -}}

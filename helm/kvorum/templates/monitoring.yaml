@@ -76,8 +76,7 @@ spec:
     {{- end }}
     {{- end }}
     {{- if include "kvorum.backup.enabled" $ }}
-    {{- $age := $.Values.backup.maxAge }}
-    {{- $seconds := mul (regexFind "[0-9]+" $age | atoi) (get (dict "s" 1 "m" 60 "h" 3600 "d" 86400) (trunc -1 $age)) }}
+    {{- $seconds := include "kvorum.seconds" $.Values.backup.maxAge | int64 }}
     # The alerts watch all clusters that a Prometheus scrapes. This gives them the limit of this one.
     - name: kvorum-backup-limit
       rules:
