@@ -2,8 +2,22 @@
 
 from __future__ import annotations
 
+import dataclasses
 from dataclasses import dataclass
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
+
+_Class = TypeVar("_Class", bound=type)
+
+
+def _reads_older_pickles(cls: _Class) -> _Class:
+    """A frozen dataclass with slots pickles a list of its fields. Newer fields must come last, and have defaults."""
+
+    def set_state(self: Any, values: list[Any]) -> None:
+        for position, field in enumerate(dataclasses.fields(self)):
+            object.__setattr__(self, field.name, values[position] if position < len(values) else field.default)
+
+    cls.__setstate__ = set_state  # type: ignore[attr-defined]  # `dataclass` would hide an inherited method
+    return cls
 
 
 class KeyValue(NamedTuple):
@@ -53,6 +67,7 @@ class LeaseInfo(NamedTuple):
     """The number of keys attached to the lease. It may include keys that were overwritten since."""
 
 
+@_reads_older_pickles
 @dataclass(frozen=True, slots=True)
 class Member:
     """One configured member, as the answering node knows it."""
@@ -75,6 +90,7 @@ class _Marked:
     __slots__ = ("_witness_mark",)
 
 
+@_reads_older_pickles
 @dataclass(frozen=True, slots=True)
 class NodeStatus(_Marked):
     """The status of one node, as that node reports it."""

@@ -72,6 +72,13 @@ class MirrorSnapshot(Mapping[Any, Any]):
     def __getstate__(self) -> dict[str, Any]:
         return vars(self) | {"_cache": {}}  # a copy of `MISSING` would pass for a value
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        if "_base" in state:  # 0.6.0 pickled all keys, and the changes since
+            merged = state.pop("_base") | state.pop("_recent")
+            self._pages = [{key: value for key, value in merged.items() if value is not None}]
+            self._bounds = []
+        vars(self).update(state)
+
     def _decode(self, key: Key, name: bytes) -> tuple[Any, Callable[[], Any] | None]:
         """Cache a value that nobody can change, or else the quickest way to a copy of it."""
         stored = self._stored(self._space.pack(key))

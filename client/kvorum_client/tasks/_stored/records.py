@@ -269,6 +269,14 @@ class JobInfo:
         self._codec = codec
         self._record = record
 
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        """Give defaults to the attributes that the pickles of 0.4.0 and 0.5.0 lack."""
+        self.attempts_max = self.expires_at = self.progress = None
+        self.context, self.after, self._results = {}, [], ()
+        self.soft_timed_out = False
+        self._record = {"attempts": state["attempts"]}
+        vars(self).update(state)
+
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """The job's arguments, as ``(args, kwargs)``."""
