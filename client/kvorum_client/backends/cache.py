@@ -51,7 +51,7 @@ class Cache:
     def _entries(self) -> BlockingCache:
         cache, values = self._opened, self._connection.values(subspaces.CACHE, self._name)
         if cache is None or cache.setup.values is not values:  # tests exchange the database
-            setup = CacheSetup(values, self._limits, pickle, self._connection.run)
+            setup = CacheSetup(values, self._limits, pickle, self._connection.run, prefix=self._name)
             cache = self._opened = open_cache(setup, is_in_memory=self._is_in_memory)
         return cache
 

@@ -116,7 +116,7 @@ class KvorumCache(BaseCache):
         cache, values = self._opened.get(prefix), self._connection.values(FLASK_CACHE.subspace, prefix)
         if cache is None or cache.setup.values is not values or cache.setup.codec is not self.serializer:
             run = partial(_run_in_request, self._connection)
-            setup = CacheSetup(values, self._limits, self.serializer, run, sessions=_SESSION)
+            setup = CacheSetup(values, self._limits, self.serializer, run, sessions=_SESSION, prefix=prefix)
             cache = open_cache(setup, is_in_memory=self._is_in_memory)
             if len(self._opened) >= _PREFIXES_KEPT:
                 self._opened.clear()

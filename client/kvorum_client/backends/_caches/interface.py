@@ -33,6 +33,8 @@ class CacheSetup(NamedTuple):
     sessions: re.Pattern[str] | None = None
     """Finds the sessions among stored keys. Without it there are none, and a memory cache leaves the store alone."""
     strays: Strays | None = None
+    prefix: str = ""
+    """What warnings call a cache that has no ``scope``."""
 
 
 class CacheEntries(Protocol):

@@ -76,10 +76,13 @@ class Entries:
         if until <= wall():
             await self.remove_many([*values])
             return set()
-        if all(isinstance(key, SessionName) for key in values):
+        sessions: dict[Name, bytes] = {key: value for key, value in values.items() if isinstance(key, SessionName)}
+        if sessions:
             with Reserved("sessions"):
-                await self.values.set_many(values, until)
-            return set()
+                await self.values.set_many(sessions, until)
+            if len(sessions) == len(values):
+                return set()
+            values = {key: value for key, value in values.items() if key not in sessions}
         dropped = {key for key, value in values.items() if not self._may_hold(key, value)}
         await self._drop([*dropped])
         for batch in _batches({key: value for key, value in values.items() if key not in dropped}):
@@ -163,10 +166,14 @@ class Entries:
             else:
                 new = Head(False, end, self._codec.dumps(total))
                 await self.values.replace(tr, key, old, new)
-                self._note(tr, key, new)
+                if not isinstance(key, SessionName):
+                    self._note(tr, key, new)
             return True
 
         run = self.values.db.run
+        if isinstance(key, SessionName):
+            with Reserved("sessions"):
+                return total if await run(partial(add_up, is_dropped=False)) else None
         is_added = await self._try(lambda: run(partial(add_up, is_dropped=False)), _rewrite(key))
         if is_added is None:
             is_added = await run(partial(add_up, is_dropped=True))

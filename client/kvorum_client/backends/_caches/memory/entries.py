@@ -72,14 +72,17 @@ def _batches(values: Mapping[Name, bytes]) -> Iterator[list[Name]]:
 class MemoryEntries:
     """The values of one cache."""
 
-    def __init__(self, db: AsyncDatabase, scope: str | None, limits: tuple[float, float], codec: Any) -> None:
+    def __init__(
+        self, db: AsyncDatabase, scope: str | None, limits: tuple[float, float], codec: Any, prefix: str = ""
+    ) -> None:
         """
         ``limits`` are entries and bytes. Each ``scope`` is a cache of its own, but `clear` empties all of the subspace.
 
-        ``codec`` has the ``loads`` and ``dumps`` of the back end.
+        ``codec`` has the ``loads`` and ``dumps`` of the back end. Warnings name the ``scope``, or else the ``prefix``.
         """
         self.db = db
         self._scope = scope
+        self._prefix = scope or prefix
         self._codec = codec
         self._name = db.space.prefix if scope is None else db.space.pack((scope,))
         max_entries, max_bytes = (None if limit >= COUNTER_LIMIT else int(limit) for limit in limits)
@@ -142,7 +145,7 @@ class MemoryEntries:
                 "the memory cache drops a write: a value has more than %d bytes or exceeds the cache's budget, "
                 "the node has too many caches, or the leader has changed during the write; the cache's prefix is %r",
                 VALUE_BYTES_MAX,
-                self._scope or "",
+                self._prefix,
             )
         self.stats.dropped += count
 

@@ -33,7 +33,7 @@ class MemoryCache(BlockingCache):
 
     def __init__(self, setup: CacheSetup, durable: Callable[[], CacheEntries]) -> None:
         """``durable`` makes the cache for the sessions."""
-        memory = MemoryEntries(setup.values.db, setup.scope, setup.limits, setup.codec)
+        memory = MemoryEntries(setup.values.db, setup.scope, setup.limits, setup.codec, setup.prefix)
         super().__init__(setup, Tiers(memory, durable, setup.sessions) if setup.sessions else memory)
         self._memory, self._durable = memory, durable
 
