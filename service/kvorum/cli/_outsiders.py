@@ -1,9 +1,11 @@
-"""Finds the endpoints that were given to ``kvorum check``, but lead to no member."""
+"""Finds the endpoints that were given to ``kvorum check`` or ``kvorum verify``, but lead to no member."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cli.nodes import newest_view
+from kvorum.cli.output import note
 from kvorum.config.endpoints import same_endpoint
 from kvorum_client import NodeStatus
 
@@ -31,6 +33,16 @@ def find_outsiders(
         elif membership in _WITHOUT_SEAT or not _is_member(node.answer, members):
             found[node.endpoint] = _NO_MEMBER
     return found
+
+
+def warn_of_former_members(nodes: Sequence[Node]) -> None:
+    """A removed node applies no more entries, so a comparison would wait for that node without a word."""
+    view = newest_view(node.answer for node in nodes)
+    if view is None or not view.cluster_id:
+        return
+    of_this_cluster = [node for node in nodes if node.cluster_id == view.cluster_id]
+    for endpoint in find_outsiders(of_this_cluster, {}, view.members):
+        note(f"{endpoint} is no longer a member, so it cannot catch up; leave that endpoint out")
 
 
 def _is_member(status: NodeStatus, members: Sequence[Member]) -> bool:

@@ -10,6 +10,7 @@ from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.admin.client import HTTP_HINT, AdminError
+from kvorum.cli._outsiders import warn_of_former_members
 from kvorum.cli._soundness import damage_lines
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked
@@ -150,6 +151,7 @@ async def verify(target: Target) -> int:
     nodes = await Asked(target).find_nodes()
     if problem := two_leaders({node.endpoint: node.answer for node in nodes}):
         raise KvorumError(problem)
+    warn_of_former_members(nodes)
     verdict = await compare(nodes)
     if target.json:
         print_json(
