@@ -9,11 +9,13 @@ from kvorum.config.listening import listening_sockets
 from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from kvorum.config.settings import Settings
 
 
 def check_ports(settings: Settings) -> None:
-    """Raise StartupError if a port cannot be opened. Nothing listens, so no caller takes the node for started."""
+    """Raise StartupError if a port cannot be opened. A free port is only bound, so the node does not look started."""
     ports = (
         (settings.http_port, http_port_error),
         (settings.peer_port if settings.multi_node else None, peer_port_error),
@@ -23,10 +25,19 @@ def check_ports(settings: Settings) -> None:
         if port is None:
             continue
         try:
-            for bound in listening_sockets(settings.deployment.listen, port, backlog=None):
-                bound.close()
+            _try_port(settings.deployment.listen, port)
         except OSError as error:
             raise explain(port, error) from error
+
+
+def _try_port(hosts: Sequence[str], port: int) -> None:
+    """If a bare bind fails, the start's own way to open the port decides. A launcher may have wrapped that way."""
+    try:
+        opened = listening_sockets(hosts, port, backlog=None)
+    except OSError:
+        opened = listening_sockets(hosts, port)
+    for each in opened:
+        each.close()
 
 
 def http_port_error(port: int, error: OSError) -> StartupError:
