@@ -22,7 +22,7 @@ class KvorumError(Exception):
     _contenders = 0
     """After a conflict: how many connections contend for the same key, if the node says so."""
     _outdated = False
-    """After a refusal: whether the client has newer credentials than those that were refused."""
+    """After a refusal: whether the client has newer credentials, or an address that may add a login."""
     _passing = False
     """After a refusal: whether a rotation may explain it. Whatever lives long treats it as an outage."""
 

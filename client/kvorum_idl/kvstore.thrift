@@ -739,12 +739,14 @@ struct GetNodeInfoResponse {
 /**
  * With `backs_off`, the writes of this connection are refused early when the cluster is overloaded.
  * With `hears_refusal` in a connection's first call, a node at its limit of connections answers with `turned_away`.
+ * With `gives_way`, the node closes this connection when others need the room. See contract section 3.11.
  */
 struct GetStatusRequest {
   1: optional string auth_token,
   43: optional bool with_overview,
   49: optional bool backs_off,
   60: optional bool hears_refusal,
+  63: optional bool gives_way,
 }
 
 /**
@@ -778,6 +780,7 @@ struct GetStatusResponse {
   57: optional string witness_mark,
   61: optional bool turned_away,
   62: optional string store_full,
+  64: optional bool has_spare_room,
 }
 
 /**

@@ -77,6 +77,7 @@ class Clients:
             return await self.sockets.connect(place, protocol_factory, host, port)
 
         connector = connect if blocking is None else blocking.lending(connect)
+        options.setdefault("dial_witnesses", True)  # as with TLS
         return KvorumClient(
             endpoints, connector=connector, random=chance, new_client_id=lambda: chance.randbytes(16), **options
         )

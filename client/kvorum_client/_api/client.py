@@ -91,6 +91,7 @@ class KvorumClient(Reads, Inquiries):
             meanwhile. The callback runs on the event loop: it must return quickly and not raise.
         observer: Receives each call, its attempts, and leader changes.
         witnesses: Let a blocking call ask a follower beside the leader, which saves a round trip.
+        dial_witnesses: Connect to the members' own addresses for that purpose, even without ``tls``.
     """
 
     def __init__(
@@ -115,6 +116,7 @@ class KvorumClient(Reads, Inquiries):
         on_wait: Callable[[str], None] | None = None,
         observer: Observer | None = None,
         witnesses: bool = True,
+        dial_witnesses: bool = False,
     ) -> None:
         _check_endpoints(endpoints)
         if consistency is not None and max_age_s is not None:
@@ -138,6 +140,7 @@ class KvorumClient(Reads, Inquiries):
             strategy=_strategy(strategy),
             request_bytes_max=request_bytes_max,
             witnesses=witnesses,
+            dial_witnesses=dial_witnesses or tls is not None,
         )
         self._caller = self._new_caller(
             endpoints,

@@ -87,3 +87,5 @@ GIVEN_REST: Final = Backoff(first_s=0.05, longest_s=2.0)
 """After a failure of an address that the client was given. Calls may wait for this rest."""
 SPARE_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
 """After a failed dial that no call needs: to a discovered address, or for a further connection. It may never work."""
+SHUN: Final = Backoff(first_s=30.0, longest_s=600.0)
+"""After a discovered address had no spare room, or refused the login. Each new try costs a busy node a handshake."""

@@ -104,6 +104,7 @@ class Settings:
     request_bytes_max: int = REQUEST_BYTES_MAX
     strategy: Strategy = Strategy.LEADER
     witnesses: bool = True
+    dial_witnesses: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -700,7 +701,7 @@ class Caller:
         code = "INTERNAL" if reply.error_code is None else reply.error_code
         text = connection.explained(code, reply.error or "no text")
         problem = _refusal_in(reply, code, text, pool.endpoint, kind)
-        self.refusals.judge(problem, connection, logins, future.get_loop().time())
+        self.refusals.judge(problem, connection, logins, future.get_loop().time(), self.nodes)
         raise problem
 
     async def _pause(self, failed: _Failures, deadline: Deadline) -> None:
@@ -729,6 +730,8 @@ class Caller:
         """Ask one node for its status, once and briefly."""
         reply = await self.call_node(endpoint, "getStatus", {}, self.settings.status_timeout_s)
         self.nodes.note_history(reply.history)
+        if address := self.nodes.topology.addresses.get(endpoint):
+            address.has_spare_room = bool(reply.has_spare_room)
         return node_status(endpoint, reply)
 
 

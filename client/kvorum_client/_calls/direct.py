@@ -72,7 +72,7 @@ class DirectCaller(Caller):
 
     def _open(self) -> None:
         super()._open()
-        self._witnesses = Witnesses(self.nodes)
+        self._witnesses = Witnesses(self.nodes, may_dial=self.settings.dial_witnesses)
 
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
@@ -189,9 +189,13 @@ class DirectCaller(Caller):
             if reply is not None and self.settings.witnesses:
                 self._witnesses.missed(line, now)
             return reply, False
-        request = request.removesuffix(END) + string(_WITNESSES_FIELD, own_round.marks) + END
-        reply = line.exchange(method, sequence, request, own_round.ask)
-        return (reply, False) if own_round.confirms() else (None, True)
+        try:
+            request = request.removesuffix(END) + string(_WITNESSES_FIELD, own_round.marks) + END
+            reply = line.exchange(method, sequence, request, own_round.ask)
+            return (reply, False) if own_round.confirms() else (None, True)
+        except BaseException:
+            own_round.drop()
+            raise
 
     def try_here(self, template: type[Template], body: bytes, *, takes_witnesses: bool = False) -> Any:
         """

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.tokens import Token
+    from kvorum_client._topology.leader import LeaderTracker
     from kvorum_client.errors import KvorumError
 
 CODES: Final = frozenset({"UNAUTHENTICATED", "PERMISSION_DENIED"})
@@ -27,12 +28,21 @@ class Refusals:
         """The credentials that were refused last."""
         self._first_at = self._last_at = -math.inf
 
-    def judge(self, problem: KvorumError, connection: Connection, logins: int, now: float) -> None:
+    def judge(
+        self, problem: KvorumError, connection: Connection, logins: int, now: float, nodes: LeaderTracker
+    ) -> None:
         """Look at the credentials again, and mark the error of a call that was sent after so many logins."""
         if problem.code in CODES:
             self.was_served |= connection.was_known
-            problem._outdated = outdated = connection.refused(logins)  # noqa: SLF001 - of this package
+            outdated = connection.refused(logins) or self._leaves_address(problem, connection, nodes)
+            problem._outdated = outdated  # noqa: SLF001 - of this package
             problem._passing = outdated or (problem.code == "UNAUTHENTICATED" and self._may_pass(connection, now))  # noqa: SLF001
+
+    def _leaves_address(self, problem: KvorumError, connection: Connection, nodes: LeaderTracker) -> bool:
+        if problem.code != "UNAUTHENTICATED":
+            return False
+        is_anonymous = self._token is None and connection.certificate is None
+        return nodes.refused_login(problem.endpoint or "", is_anonymous=is_anonymous)
 
     def _may_pass(self, connection: Connection, now: float) -> bool:
         token = self._token

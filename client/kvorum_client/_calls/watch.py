@@ -375,7 +375,7 @@ class Watch:
             self._connection.retire()  # another node may do better; the other watches follow with their next calls
         text = self._connection.explained(code, text or "no text")
         problem = error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
-        self._caller.refusals.judge(problem, self._connection, self._logins, self._loop.time())
+        self._caller.refusals.judge(problem, self._connection, self._logins, self._loop.time(), self._caller.nodes)
         return self._gone(problem, history) if isinstance(problem, TransactionTooOldError) else problem
 
     def _gone(self, problem: KvorumError, new_from: str | None) -> HistoryGoneError:

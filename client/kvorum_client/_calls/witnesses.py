@@ -48,8 +48,9 @@ def repeats_mark(answer: bytes, sequence: int, mark: bytes) -> bool:
 class Witnesses:
     """Those of one client. Any thread may use them; while one thread has their lines, the others go without."""
 
-    def __init__(self, nodes: LeaderTracker) -> None:
+    def __init__(self, nodes: LeaderTracker, *, may_dial: bool) -> None:
         self.nodes = nodes
+        self._may_dial = may_dial
         self.selector: selectors.BaseSelector | None = None
         self.credit_s = times.WITNESS_S
         """How long a caller may still wait for witnesses. So a slow one costs no more time than it has saved."""
@@ -93,7 +94,7 @@ class Witnesses:
 
     def _seek(self) -> None:
         if self.nodes.quorum is None:
-            self.nodes.seek_witnesses()
+            self.nodes.seek_witnesses(may_dial=self._may_dial)
         self.lend()
 
     def lend(self) -> None:
@@ -112,7 +113,7 @@ class Witnesses:
 
 
 class Round:
-    """The questions of one call. If its caller is interrupted, the lines are lost, and the loop closes them."""
+    """The open questions of one call."""
 
     __slots__ = ("_began", "_questions", "_witnesses", "marks")
 
@@ -132,6 +133,11 @@ class Round:
             except OSError as problem:  # no answer will come
                 pass_on(problem)
 
+    def drop(self) -> None:
+        """Give up the lines: the caller was interrupted."""
+        for _, _, line, _ in self._questions:
+            line.drop()
+
     def confirms(self) -> bool:
         """Wait for the answers, after the leader's reply: whether every witness has repeated its mark."""
         witnesses, now = self._witnesses, monotonic()
@@ -139,8 +145,11 @@ class Round:
         witnesses.note(saved_s)
         until = now + min(witnesses.credit_s + saved_s, times.WITNESS_S)
         all_agree = True
-        for pool, mark, line, sequence in self._questions:
-            if repeats_mark(line.receive(max(0.0, until - now)), sequence, mark):
+        while self._questions:
+            pool, mark, line, sequence = self._questions[0]
+            agrees = repeats_mark(line.receive(max(0.0, until - now)), sequence, mark)
+            del self._questions[0]  # another thread may have the line before this one is interrupted
+            if agrees:
                 line.connection.heard_at = now = monotonic()
                 witnesses.credit_s = until - now
                 pool.lines.give_back(line)

@@ -96,6 +96,8 @@ class Connection(asyncio.Protocol):
     """The node at the other end, if that is known."""
     shares_watches = False
     """Whether that node answers watches out of order."""
+    gives_way = False
+    """Whether the node may close it to make room."""
     dropped = False
     """Whether the other side has ended it while it was in use."""
     turned_away = ""
@@ -172,7 +174,8 @@ class Connection(asyncio.Protocol):
 
     def greet(self) -> asyncio.Future[Any]:
         """Ask for the node's status, without showing the token: it may be anybody."""
-        greeting = self._call_own(_STATUS, {"backs_off": True, "hears_refusal": True})
+        fields: dict[str, object] = {"backs_off": True, "hears_refusal": True, "gives_way": self.gives_way or None}
+        greeting = self._call_own(_STATUS, fields)
         greeting.add_done_callback(self._end_if_turned_away)
         return greeting
 

@@ -235,6 +235,7 @@ class Dialler:
             self._check(connection)
             self._on_open(connection)
             connection.node_id, self._address.hides_token = self._address.only_node, connection.hides_token
+            connection.gives_way = self._address.gives_way
             greeting = connection.greet()
             if answered or connection.refusal is not None:
                 await asyncio.wait((greeting,))
@@ -271,6 +272,11 @@ class Dialler:
         """Take in the answer to a greeting; gives why the connection must not be used, if so."""
         if greeting.exception() is not None or not greeting.result().success:
             return "" if self._address.given else "it does not say which cluster it belongs to"
+        self._address.has_spare_room = bool(greeting.result().has_spare_room)
+        if self._address.gives_way and not self._address.has_spare_room:
+            self._address.shun(asyncio.get_running_loop().time())
+            self._monitor.on_failure()
+            return "it has no spare room"
         status = node_status(self._address.endpoint, greeting.result())
         connection.applied_index, connection.node_id = status.applied_index, status.node_id
         connection.shares_watches = bool(greeting.result().shares_watches)

@@ -37,6 +37,9 @@ LEND_S: Final = times.QUESTION_S
 SEND_S: Final = times.QUESTION_S
 """For a request that the kernel does not take at once."""
 
+STUCK_S: Final = LEND_S + 2 * SEND_S
+"""A line whose reply is overdue for so long is in no call. The traceback of an interrupt may hold it for ever."""
+
 _READ_BYTES: Final = 64 * 1024
 _NO_SIGNAL: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 
@@ -67,6 +70,7 @@ class Line:
         self.connection = connection
         self._selector = selector
         self.loop = loop
+        self.lent_at = loop.time()
         self._on_end = on_end
         self._tls: Any = connection.extra_info("ssl_object")
         self._original = connection.extra_info("socket")
@@ -238,7 +242,15 @@ class Lines:
         line.end(idle=True)
         return True
 
+    def _abort_stuck(self) -> None:
+        """Each line keeps its own descriptor: its thread may only be slow, and then repeats the call."""
+        for connection, (loan, _) in self._lent.items():
+            line = loan()
+            if line is not None and line.loop.time() > max(line.lent_at, connection.heard_at) + PATIENCE_S + STUCK_S:
+                connection.abort()
+
     def _recall_all(self) -> None:
         while self.recall():
             pass
+        self._abort_stuck()
         self._timer = asyncio.get_running_loop().call_later(LEND_S, self._recall_all) if self._lent else None

@@ -303,7 +303,8 @@ class NodePool:
             self._private.remove(connection)
         if connection in self._connections:
             self._connections.remove(connection)
-            self._report_if_empty()
+            if connection.gives_way == self.address.gives_way:  # else an ordinary connection can take its place at once
+                self._report_if_empty()
         self._changed.set()
 
     def _stalled(self, stalled: Connection, sent: float) -> None:
@@ -334,6 +335,24 @@ class NodePool:
         """The connections on which watches wait, or which are kept for the next watch."""
         opened = (each for each in self._private if isinstance(each, WatchConnection))
         return [each for each in opened if each.is_watched or each.is_kept]
+
+    def shrink(self) -> None:
+        """Keep one connection for calls, if possible to the node that has answered last."""
+        serving = [each for each in self._connections if not each.retired]
+        kept = max(serving, key=lambda each: each.node_id == self.address.node_id, default=None)
+        self.release([each for each in self.asked if each is not kept])
+        if self._growth is not None and not self._growth.done():
+            self._growth.add_done_callback(lambda _: self.shrink())
+
+    def release(self, connections: list[Connection]) -> None:
+        """Close these connections once their calls are answered."""
+        for connection in connections:
+            if connection.lent:
+                connection.retired = True  # it closes when its line ends
+            else:
+                connection.retire()
+        while connections and self.lines.recall():
+            pass
 
     def forget(self) -> bool:
         """Take no more calls; False if there are connections, or may be in a moment."""

@@ -45,12 +45,19 @@ class Address:
     lateness: Lateness
     only_node: int | None = None
     """The one node to which it can lead; None if it may lead to several."""
+    gives_way: bool = False
+    """Whether it was discovered only for witnesses. Its connections then use only the node's spare room."""
+    shunned_until: float = -math.inf
+    """Until then a discovered address gets no connection, although its node may be fit."""
+    shuns: int = 0
 
     # What questions have shown.
     node_id: int | None = None
     """The node that answered here last."""
     doubted: bool = False
     """Whether a call was refused or lost since the last status."""
+    has_spare_room: bool = False
+    """As the latest status says. Nodes before 0.10.0 offer none."""
     asking: bool = False
     answers: bool = False
     """Whether the latest question that has ended was answered."""
@@ -120,6 +127,29 @@ class Address:
         if not timed_out:
             self.refusal, self.rush_until = refusal, -math.inf
             self.is_crowded = is_crowded
+        if is_crowded and self.gives_way:
+            self.shun(now)
+
+    def shun(self, now: float) -> None:
+        """The client is better off at its other addresses. Many refusals count as one."""
+        if now >= self.shunned_until:
+            self.shuns += 1
+            self.shunned_until = now + times.SHUN.pause(self.shuns, self.random)
+
+    def needed(self, now: float) -> None:
+        """Calls need this address, so a lack of spare room no longer counts."""
+        if self.gives_way and (now < self.shunned_until or self.failures):
+            self._explore_again()
+        self.gives_way = False
+
+    def end_shun(self, now: float) -> None:
+        """A call has no other way."""
+        if now < self.shunned_until:
+            self._explore_again()
+
+    def _explore_again(self) -> None:
+        self.shunned_until = self.asked_at = -math.inf
+        self.node_id, self.failures, self.rest_until = None, 0, 0.0
 
     def dialled(self, *, serves_calls: bool) -> None:
         """A dial has succeeded. A rush is over once there is a connection for calls."""
@@ -143,6 +173,11 @@ class Address:
         self.grow_after = now + times.SPARE_REST.pause(self.growth_failures, self.random)
 
     # --- verdicts ---------------------------------------------------------------------------------------------------
+
+    @property
+    def ask_after(self) -> float:
+        """No question goes here before this time."""
+        return max(self.rest_until, self.shunned_until)
 
     def excuse_s(self, now: float) -> float:
         """How much longer an answer may take, because the client's loop is late or a handshake may be needed."""

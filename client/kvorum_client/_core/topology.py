@@ -214,6 +214,27 @@ class Topology:
         address.doubted, self._hint = True, None if self._hint == endpoint else self._hint
         return True
 
+    def refused_login(self, endpoint: str, now: float, *, is_anonymous: bool) -> bool:
+        """A node knew no user here; whether to return to the given addresses, where a tunnel may add the login."""
+        address = self.addresses.get(endpoint)
+        may_be_tunnels = [name for name, each in self.addresses.items() if each.given and each.only_node is None]
+        if address is None or not may_be_tunnels:
+            return False
+        if address.given:
+            self._limit_shuns(now)
+            return False
+        if is_anonymous:  # no renewed credentials can change the answer
+            address.shunned_until = math.inf
+        elif {*may_be_tunnels} & {*self._usable(now)}:
+            address.shun(now)
+        return now < address.shunned_until
+
+    def _limit_shuns(self, now: float) -> None:
+        """A given address refuses the login too, so the other addresses may have been no worse."""
+        for address in self.addresses.values():
+            if address.shunned_until == math.inf:
+                address.shunned_until = now + times.SHUN.first_s
+
     def hinted(self, endpoint: str, now: float) -> bool:
         """A refusal has named the leader, which counts until that address is asked; whether it is news."""
         is_news, self._hint, self._hinted_at = self._hint != endpoint, endpoint, now
@@ -323,7 +344,7 @@ class Topology:
             endpoint
             for endpoint, address in self.addresses.items()
             if address.given or address.node_id is not None
-            if not address.failures and not self._is_silent(address, now)
+            if not address.failures and now >= address.shunned_until and not self._is_silent(address, now)
         ]
 
     def fit(self, now: float) -> dict[str, NodeStatus]:
@@ -383,7 +404,10 @@ class Topology:
             self.target = (leaders or usable)[0]
         elif self.target not in fit:
             self.target = None if self.awaits_answers(now) else max(fit, key=named.count, default=None)
-        self._settle(now, settled=self.leads or (self.target in fit and not self.addresses.keys() & named))
+        self._settle(now, settled=self.leads or (self.target in fit and not self._may_reach(named, now)))
+
+    def _may_reach(self, endpoints: list[str], now: float) -> bool:
+        return any(now >= self.addresses[each].shunned_until for each in self.addresses.keys() & endpoints)
 
     def _settle(self, now: float, *, settled: bool) -> None:
         self._settled = settled
@@ -476,7 +500,7 @@ class Topology:
             return [*named, *self.members.values()]
         unreached = {*watched} - {status.node_id for status in fit.values()}
         wanted = [own for node_id, own in self.members.items() if node_id in unreached]
-        return [*wanted, *named] if self._needs_leader(named, fit, swift) else wanted
+        return [*wanted, *named] if self._needs_leader(named, fit, swift, now) else wanted
 
     def _may_recover(self, address: Address, now: float) -> bool:
         """Whether an address is about to show if it serves. After a failover, further dials would slow all others."""
@@ -495,9 +519,12 @@ class Topology:
         node = self.nodes.get(address.node_id)
         return node is not None and node.status_at < self._elected_at and not address.failures
 
-    def _needs_leader(self, named: list[str], fit: dict[str, NodeStatus], swift: dict[str, NodeStatus]) -> bool:
+    def _needs_leader(
+        self, named: list[str], fit: dict[str, NodeStatus], swift: dict[str, NodeStatus], now: float
+    ) -> bool:
         """Whether the leader's own address is needed, although some fit nodes answer in time."""
-        agreed = len(named) > 1 and not _leaders(fit)
+        optional = sum(self.addresses[endpoint].gives_way for endpoint in self._usable(now))
+        agreed = len(named) - optional > 1 and not _leaders(fit)
         return agreed or (self._troubled and not _leaders(swift)) or (self.wants_leader and len(self.members) > 1)
 
     def needless(self, now: float) -> list[str]:
@@ -523,7 +550,7 @@ class Topology:
             self.look(now, troubled=True)
         asked = []
         for endpoint, address in self.addresses.items():
-            is_free = not address.asking and address.rest_until <= now
+            is_free = not address.asking and address.ask_after <= now
             if is_free and (endpoint in probed or self._is_due(address, now)):
                 asked.append(endpoint)
                 address.asking, address.asked_at = True, now
@@ -541,7 +568,7 @@ class Topology:
         untried = [each for each in self._usable(now) if self.addresses[each].asked_at < self._members_at]
         if len(untried) < 2:
             self._members_at, self._wants_members = now + times.REFRESH_S, False
-        turns = {name: (max(each.rest_until, now), each.ended_at) for name, each in self.addresses.items()}
+        turns = {name: (max(each.ask_after, now), each.ended_at) for name, each in self.addresses.items()}
         return min(untried or turns, key=turns.__getitem__)
 
     def _is_due(self, address: Address, now: float) -> bool:
@@ -602,7 +629,7 @@ class Topology:
         if awaited or self._is_asking():
             moments = [*self._turning_points(now), *map(self._probe_at, watched), now + times.STATUS_OVERDUE_S]
             return max(now + times.ELECTION_POLL_S, min(each for each in moments if each >= now) + 0.001)
-        rested = [address.rest_until for address in self.addresses.values() if address.is_unexplored()]
+        rested = [address.ask_after for address in self.addresses.values() if address.is_unexplored()]
         return min([*map(self._probe_at, watched), *rested, self._members_due()])
 
     def _turning_points(self, now: float) -> Iterator[float]:

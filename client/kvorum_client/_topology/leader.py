@@ -117,7 +117,9 @@ class LeaderTracker:
         self._believed_until = 0.0
         self.quorum: _Quorum | None = None
         """Whom a blocking caller can ask at once; None until `seek_witnesses`."""
-        self._wants_witnesses = False
+        self._wants_witnesses = self._dials_witnesses = False
+        self._at_leader: NodePool | None = None
+        """The target, while it leads."""
         self._questions: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.Handle | None = None
         self._due = math.inf
@@ -161,7 +163,12 @@ class LeaderTracker:
 
     def lead_by(self, endpoint: str) -> None:
         """A refusal names the leader, perhaps at an endpoint that was not configured."""
-        if self._learn(endpoint) and self.topology.hinted(endpoint, asyncio.get_running_loop().time()):
+        if not self._learn(endpoint):
+            return
+        address, now = self.pools[endpoint].address, asyncio.get_running_loop().time()
+        address.needed(now)
+        address.end_shun(now)
+        if self.topology.hinted(endpoint, now):
             self._step()
 
     def doubt(self, endpoint: str) -> None:
@@ -169,9 +176,16 @@ class LeaderTracker:
         if self.topology.refused(endpoint):
             self._step()
 
-    def seek_witnesses(self) -> None:
+    def refused_login(self, endpoint: str, *, is_anonymous: bool) -> bool:
+        """A node knew no user at this endpoint; whether the next attempt goes elsewhere."""
+        leaves = self.topology.refused_login(endpoint, asyncio.get_running_loop().time(), is_anonymous=is_anonymous)
+        if leaves:
+            self._step()
+        return leaves
+
+    def seek_witnesses(self, *, may_dial: bool = False) -> None:
         """A blocking caller has made the leader's round, although witnesses could have spared it."""
-        self._wants_witnesses = True
+        self._wants_witnesses, self._dials_witnesses = True, may_dial
         self._step()
 
     def dismiss(self, witness: NodePool, *, has_new_mark: bool) -> None:
@@ -269,7 +283,11 @@ class LeaderTracker:
         if self._untried(avoid):
             return False
         reached = [endpoint for endpoint, pool in self.pools.items() if pool.has_reached]
-        self.take_spares(self.topology.spares(asyncio.get_running_loop().time(), reached))
+        now = asyncio.get_running_loop().time()
+        spares = self.topology.spares(now, reached)
+        self.take_spares(spares)
+        for endpoint in self.pools.keys() & spares:
+            self.pools[endpoint].address.end_shun(now)
         self.reconsider()
         return True
 
@@ -281,7 +299,8 @@ class LeaderTracker:
     def take_spares(self, endpoints: Collection[str]) -> None:
         """Take in addresses of members. A call goes to such an address only after a node has answered there."""
         for endpoint in endpoints:
-            self._learn(endpoint)
+            if self._learn(endpoint):
+                self.pools[endpoint].address.needed(asyncio.get_running_loop().time())
 
     def _learn(self, endpoint: str) -> bool:
         """Have a pool for an endpoint, perhaps a new one; False if there cannot be one."""
@@ -333,6 +352,7 @@ class LeaderTracker:
         self._publish(now)
         if self._wants_witnesses:
             self._choose_witnesses(now)
+        self._close_left_behind(now)
         for pool in self.pools.values():
             self._leave(pool, now)
         self._is_calm = topology.calm_until(now, watched) > now
@@ -370,10 +390,27 @@ class LeaderTracker:
 
     def _choose_witnesses(self, now: float) -> None:
         choice = witnesses.choose(self.topology, now)
-        self.take_spares(choice.wanted)
+        self._dial_for_witnesses(choice.wanted)
         chosen = tuple((self.pools[endpoint], mark.encode()) for endpoint, mark in choice.marks.items())
         marks = b"".join(mark for _, mark in chosen)
         self.quorum = _Quorum(self._target, chosen, marks) if self._target is not None and chosen else None
+
+    def _dial_for_witnesses(self, endpoints: list[str]) -> None:
+        """If the target has no spare room, the other nodes behind its balancer are not worth a handshake."""
+        if self._dials_witnesses and self._target is not None and self._target.address.has_spare_room:
+            for endpoint in endpoints:
+                if endpoint not in self.pools and self._learn(endpoint):
+                    self.pools[endpoint].address.gives_way = True
+
+    def _close_left_behind(self, now: float) -> None:
+        """When the calls move to the leader, each other address keeps one connection. A shunned address keeps none."""
+        former, self._at_leader = self._at_leader, self._target if self.topology.leads else None
+        have_moved = self._at_leader not in {None, former} and self.strategy is Strategy.LEADER
+        for pool in self.pools.values():
+            if now < pool.address.shunned_until:
+                pool.release(pool.all_connections)
+            elif have_moved and pool is not self._target:
+                pool.shrink()
 
     def _announce(self) -> None:
         if self.topology.leads and self.leader and self.leader != self._announced and len(self.pools) > 1:

@@ -129,7 +129,7 @@ def _connections(server: ThriftServer) -> Iterable[Metric]:
     )
     yield counter(
         "kvorum_client_connections_displaced_total",
-        "Idle connections closed to make room for new ones.",
+        "Connections closed to make room for new ones: idle ones, and those that only save a round trip.",
         server.connections_displaced,
     )
     yield from _admission(server)

@@ -21,6 +21,7 @@ from kvorum.core._damage import damage_behind
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
 from kvorum.thrift._overflow import Overflow
+from kvorum.thrift._spare_room import SpareRoom
 from kvorum.thrift.adapter.aside import Aside
 from kvorum.thrift.adapter.edge import Edge
 from kvorum.thrift.budget import LOG_INTERVAL_S
@@ -135,6 +136,7 @@ class ThriftServer:
         self._came_as_strangers: dict[Connection, None] = {}
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
+        self.edge.spare_room = SpareRoom(self._connections, settings.connections_max)
         self._marked: list[Connection] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self._empty = asyncio.Event()
@@ -250,6 +252,7 @@ class ThriftServer:
 
     def _admits(self, address: str) -> bool:
         """Whether the table has or gets room for a connection. A full table is logged now and then."""
+        self.connections_displaced += self.edge.spare_room.reclaim()
         if len(self._connections) < self.settings.connections_max:
             return True
         has_room = self._make_room(address)
@@ -311,6 +314,7 @@ class ThriftServer:
 
     def lost(self, connection: Connection) -> None:
         """Forget a connection."""
+        self.edge.spare_room.forget(connection)
         self._came_as_strangers.pop(connection, None)
         self._connections.pop(connection, None)
         if not self._connections:

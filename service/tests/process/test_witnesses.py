@@ -53,7 +53,7 @@ def cluster(request, tmp_path, monkeypatch):
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("cluster", [(PatientCluster, 3), (PatientCluster, 5)], indirect=True, ids=["3", "5"])
 def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(cluster):
-    """One address is enough. The option keeps a program at that address."""
+    """One address is enough, if the option allows further connections."""
     leader = cluster.leader()
     followers = [node for node in cluster.nodes if node is not leader]
     url = f"kvorum://{followers[0].endpoint}"
@@ -62,7 +62,7 @@ def test_usual_calls_need_no_round_of_the_leader_but_a_quorum(cluster):
         assert {db.get("k") for _ in range(3 * witnesses.ROUNDS_BEFORE_DIAL)} == {1}
         assert total(cluster, ANSWERS) == 0
 
-    with kvorum.connect(f"{url}?timeout=3") as db:
+    with kvorum.connect(f"{url}?witnesses=true&timeout=3") as db:
         cache = Cache(db, in_memory=True)
         reads = [lambda: db.get_many(["k", "l"]), lambda: list(db.items()), lambda: db.get("k")]
         for call in (lambda: cache.set("k", 1), lambda: cache.delete("k"), *reads):

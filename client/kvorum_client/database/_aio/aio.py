@@ -98,6 +98,7 @@ def open_database(
             max_age_s=address.max_age_s,
             strategy=address.strategy,
             witnesses=address.witnesses,
+            dial_witnesses=address.dial_witnesses,
             tls=address.tls,
             token=Token(file=address.token_file) if address.token_file else None,
             on_wait=on_wait,

@@ -64,6 +64,8 @@ class Address:
     """Whether this process may be the one that serves the directory to the others."""
     witnesses: bool = True
     """Whether a blocking call may ask a follower beside the leader."""
+    dial_witnesses: bool = False
+    """Whether it may connect to the members' own addresses for that purpose, even without TLS."""
 
 
 class Resolved(str):
@@ -194,6 +196,7 @@ def _common(url: str, scheme: str, options: dict[str, str]) -> Address:
         exclusive=_switch(url, scheme, "exclusive", options.get("exclusive"), default=False),
         own=_switch(url, scheme, "own", options.get("own"), default=True),
         witnesses=_is_true(url, "witnesses", options.get("witnesses", "true")),
+        dial_witnesses=_is_true(url, "witnesses", options.get("witnesses", "false")),
     )
     if common.exclusive and not common.own:
         msg = f"{url!r}: exclusive=true and own=false exclude each other"

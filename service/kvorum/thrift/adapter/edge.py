@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.rights import Rights
     from kvorum.security.service_accounts import ServiceAccounts
+    from kvorum.thrift._spare_room import SpareRoom
     from kvorum.thrift.adapter.aside import Aside
     from kvorum.thrift.adapter.ports import AppliedState, Cache, Routing
     from kvorum.thrift.settings import ThriftSettings
@@ -41,6 +42,8 @@ class Edge:
 
     cache: Cache
     """Set by whoever connects the node's parts."""
+    spare_room: SpareRoom
+    """Set by the server."""
     store_full: Callable[[], str | None] | None = None
     """What getStatus says of a full store: ``quota`` or ``disk``."""
 

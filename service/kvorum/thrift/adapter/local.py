@@ -130,6 +130,9 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         if edge.routing.witnesses is not None and edge.routing.default_level == Consistency.READ_INDEX:
             status["witness_mark"] = edge.routing.witnesses.own_mark() or None
         status["store_full"] = edge.store_full() if edge.store_full else None
+        status["has_spare_room"] = edge.spare_room.is_offered
+        if request.gives_way:
+            edge.spare_room.add(self.connection)
         self.connection.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
             status = {**status, "overview": edge.overview(self.connection.rights)}
