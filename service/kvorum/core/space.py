@@ -104,17 +104,8 @@ class Reserve:
         if payload[RESERVE_AT] != _ACKS or wanted_bytes <= 0:
             return
         commit = decode_operation(payload, TAG_BYTES)
-        if not isinstance(commit, AtomicCommit):
-            return
-        deletes = [each for each in commit.mutations if each.kind == MutationKind.DELETE]
-        writes = [each for each in commit.mutations if each.kind != MutationKind.DELETE]
-        freed_bytes = -STORE_COPIES * sum(len(each.key) + len(each.value) for each in writes)
-        for delete in deletes:
-            if (value := value_of(delete.family, delete.key)) is not None:
-                freed_bytes += STORE_COPIES * (len(delete.key) + len(value))
-            if freed_bytes >= wanted_bytes:
-                break
-        self._acked_bytes += max(0, freed_bytes)
+        if isinstance(commit, AtomicCommit):
+            self._acked_bytes += _freed_by(commit, value_of, wanted_bytes)
 
     def take(self, part: int, write_bytes: int) -> bool:
         """Return whether a write fits into its part, and count the write if so."""
@@ -132,6 +123,19 @@ class Reserve:
         shared_bytes = max(0.0, self.left_bytes - _KEPT_FROM[part] * self.size_bytes)
         spare_bytes = self._spare_bytes if part == _ACKS else self._spare_bytes - self._floor_left(_ACKS)
         return min(self._floor_left(part) + shared_bytes, spare_bytes)
+
+
+def _freed_by(commit: AtomicCommit, value_of: Callable[[bytes, bytes], bytes | None], enough_bytes: float) -> int:
+    """By how much a commit shrinks the store. The count ends once it has reached ``enough_bytes``."""
+    deletes = [each for each in commit.mutations if each.kind == MutationKind.DELETE]
+    writes = [each for each in commit.mutations if each.kind != MutationKind.DELETE]
+    freed_bytes = -STORE_COPIES * sum(len(each.key) + len(each.value) for each in writes)
+    for delete in deletes:
+        if (value := value_of(delete.family, delete.key)) is not None:
+            freed_bytes += STORE_COPIES * (len(delete.key) + len(value))
+        if freed_bytes >= enough_bytes:
+            break
+    return max(0, freed_bytes)
 
 
 def writable_bytes(own: Fullness, own_bytes: float, others: Iterable[Fullness], quorum: int) -> float:

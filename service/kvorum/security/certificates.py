@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import contextlib
 import ssl
-import time
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -19,6 +18,7 @@ from kvorum.core.errors import StartupError
 from kvorum.security._pem import certificates_in, evident_fault, fault_of_certificates
 from kvorum.security._pipes import readable, receive
 from kvorum.security._trial import Ends, Flaw, find_flaws, other_name
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -222,7 +222,7 @@ class Credentials:
 
     def _notice_expiry(self) -> None:
         """Try the certificate in use again once a date has passed. An expired CA in a bundle may do no harm."""
-        if time.time() < min(self.expires.values()):
+        if wall() < min(self.expires.values()):
             return
         flaws = self._reading.flaws(self._host)
         if flaws != self._flaws:

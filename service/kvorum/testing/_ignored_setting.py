@@ -29,7 +29,7 @@ _SECTIONS: Final = {
 
 _PYTEST_SECTION: Final = re.compile(r"(tool[.:])?pytest(\.ini_options)?|ini_options", re.IGNORECASE)
 _STEM: Final = "kvorum_test"
-_INDENTED_LINE: Final = re.compile(r"""\n\s*["']?kvorum[_-]tests?["']?\s*(?P<sign>[=:])(?P<value>.*)""", re.IGNORECASE)
+_INDENTED_LINE: Final = re.compile(r"""\n\s*["']?kvorum(_|-)tests?["']?\s*(?P<sign>[=:])(?P<value>.*)""", re.IGNORECASE)
 
 
 class _Option(NamedTuple):

@@ -80,9 +80,10 @@ class Entries:
         if sessions:
             with Reserved("sessions"):
                 await self.values.set_many(sessions, until)
-            if len(sessions) == len(values):
-                return set()
-            values = {key: value for key, value in values.items() if key not in sessions}
+        others = {key: value for key, value in values.items() if key not in sessions}
+        return await self._set_evictable(others, until) if others else set()
+
+    async def _set_evictable(self, values: Mapping[Name, bytes], until: float) -> set[Name]:
         dropped = {key for key, value in values.items() if not self._may_hold(key, value)}
         await self._drop([*dropped])
         for batch in _batches({key: value for key, value in values.items() if key not in dropped}):
