@@ -84,21 +84,26 @@ def _listen(address: str, port: int, backlog: int | None) -> socket.socket | Non
     """None if this machine lacks the address, or its whole family."""
     family, *_, place = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
     try:
-        with contextlib.ExitStack() as undo:
-            listener = undo.enter_context(socket.socket(family))
-            listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            if family == socket.AF_INET6:
-                listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-            listener.bind(place)
-            if backlog is not None:
-                listener.listen(backlog)
-            undo.pop_all()
+        if backlog is None:
+            return _only_bound(family, place)
+        listener = socket.create_server(place, family=family, backlog=backlog)
     except OSError as error:
         if error.errno in _ABSENT:
             return None
         raise
     listener.setblocking(False)
     return listener
+
+
+def _only_bound(family: int, place: tuple[object, ...]) -> socket.socket:
+    with contextlib.ExitStack() as undo:
+        bound = undo.enter_context(socket.socket(family))
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if family == socket.AF_INET6:
+            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+        bound.bind(place)
+        undo.pop_all()
+    return bound
 
 
 def _unusable(host: str, why: str) -> StartupError:
