@@ -119,9 +119,7 @@ class KvorumClient(Reads, Inquiries):
         dial_witnesses: bool = False,
     ) -> None:
         _check_endpoints(endpoints)
-        if consistency is not None and max_age_s is not None:
-            text = "consistency and max_age_s exclude each other"
-            raise ValueError(text)
+        _check_freshness(consistency, max_age_s)
         check_seconds("timeout_s", timeout_s)
         check_seconds("attempt_timeout_s", attempt_timeout_s)
         check_seconds("connect_timeout_s", connect_timeout_s)
@@ -512,6 +510,12 @@ class KvorumClient(Reads, Inquiries):
         return Attempts(
             self._caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
         )
+
+
+def _check_freshness(consistency: str | None, max_age_s: float | None) -> None:
+    if consistency is not None and max_age_s is not None:
+        text = "consistency and max_age_s exclude each other"
+        raise ValueError(text)
 
 
 def _check_endpoints(endpoints: Sequence[str]) -> None:

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from kvorum.thrift.connection import Connection
+from typing import Any, Final
 
 OFFERED_SHARE: Final = 0.5
 """A node has spare room while at most this share of its table is in use."""
@@ -17,11 +14,11 @@ RECLAIMED_SHARE: Final = 0.75
 class SpareRoom:
     """That of one table of connections."""
 
-    def __init__(self, table: dict[Connection, None], connections_max: int) -> None:
+    def __init__(self, table: dict[Any, None], connections_max: int) -> None:
         self._table = table
         self._offered_up_to = int(OFFERED_SHARE * connections_max)
         self._reclaimed_from = int(RECLAIMED_SHARE * connections_max)
-        self._giving_way: dict[Connection, None] = {}
+        self._giving_way: dict[Any, None] = {}
 
     @property
     def is_offered(self) -> bool:
@@ -33,7 +30,7 @@ class SpareRoom:
         if connection in self._table:
             self._giving_way[connection] = None
 
-    def forget(self, connection: Connection) -> None:
+    def forget(self, connection: object) -> None:
         """A connection has left the table."""
         self._giving_way.pop(connection, None)
 

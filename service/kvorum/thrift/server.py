@@ -81,6 +81,7 @@ class ThriftServer:
     """Makes connections that begin with TLS encrypted ones; None: they are malformed. Set before `start`."""
 
     _malformed_logged = _defect_logged = _full_logged = -LOG_INTERVAL_S
+    _malformed_unlogged = 0
 
     _will_flush = False
     """Within `flush_after`."""
@@ -142,7 +143,6 @@ class ThriftServer:
         self._empty = asyncio.Event()
         self._empty.set()
         self._stopping = False
-        self._malformed_unlogged = 0
         self.malformed_counts = dict.fromkeys(MALFORMED_REASONS, 0)
         self.connections_refused = self.connections_displaced = 0
         """New connections closed because the table was full of busy ones; others closed to make room."""
