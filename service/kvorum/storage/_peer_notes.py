@@ -41,7 +41,7 @@ class PeerNotesFile:
     def read(self) -> tuple[PeerNote, ...]:
         """The notes that an earlier process has written in this cluster."""
         try:
-            document = json.loads(self._path(_FILE).read_bytes())
+            document = json.loads(self._path().read_bytes())
             notes = tuple(PeerNote(**peer) for peer in document["peers"])
             if document["crc32"] != _checksum(notes):
                 msg = "checksum does not match"
@@ -70,7 +70,8 @@ class PeerNotesFile:
 
     def _store(self, document: object) -> None:
         try:
-            _replace(self._path(_FILE), self._path(_DRAFT), document)
+            path = self._path()
+            _replace(path, path.with_name(_DRAFT), document)
         except (OSError, KvorumError) as error:
             if not self._is_failing:
                 self._logger.warning("the notes on the peers cannot be written", file=_FILE, error=str(error))
@@ -81,8 +82,8 @@ class PeerNotesFile:
     def _cluster_id(self) -> str:
         return (self._directory.cluster_id or b"").hex()
 
-    def _path(self, name: str) -> Path:
-        return self._directory.pin.route(self._directory.path / name)
+    def _path(self) -> Path:
+        return self._directory.pin.route(self._directory.path / _FILE)
 
 
 def _checksum(notes: Sequence[PeerNote]) -> int:
