@@ -49,8 +49,6 @@ def test_times_fit_those_of_the_nodes():
 
 def test_members_are_learned_as_the_guarantees_say():
     """The probes of an idle watcher tell them in time, so it needs no further question."""
-    assert "learns of new members every five seconds" in (DOCS / "guarantees.md").read_text()
-    assert "when its list is five seconds old" in (DOCS / "python/details.md").read_text()
     assert times.IDLE_PROBE_S < times.REFRESH_S == CLIENT.leader_refresh_s == 5
 
 

@@ -50,7 +50,6 @@ def test_both_faces_connect_alike() -> None:
 
 def test_kvorum_is_the_way_in() -> None:
     """The package brings the client when it is asked for it, and nothing that does not exist."""
-    assert kvorum.connect is kvorum.connect
     assert issubclass(kvorum.ConflictError, kvorum.KvorumError)
     with pytest.raises(AttributeError, match="no attribute 'Conect'"):
         kvorum.Conect  # noqa: B018

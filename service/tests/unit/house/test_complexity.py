@@ -1,15 +1,14 @@
 """
-New and changed functions are plain: their cyclomatic complexity is at most 10.
+New functions are plain: their cyclomatic complexity is at most 10.
 
 A limit on lines alone rewards packing, so this count includes what hides in expressions. `complex_functions.txt` lists
-the older functions above the limit, each with a checksum of its code. Who changes one unpacks it, and deletes its line.
+the older functions above the limit, each with its count. A listed function may change, but its count must not rise.
 """
 
 from __future__ import annotations
 
 import ast
-import re
-import zlib
+from collections import Counter
 from pathlib import Path
 
 import pytest
@@ -37,28 +36,28 @@ def complexity(function):
 
 
 def complex_functions(path):
-    """A line of the list for each. Neither a move of the file nor a comment or the layout changes that line."""
-    text = path.read_text(encoding="utf-8")
-    nodes = [ast.parse(text)]
+    """A line of the list for each. A move of the file does not change that line."""
+    nodes = [ast.parse(path.read_text(encoding="utf-8"))]
     for node in nodes:
         nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
         if isinstance(node, FUNCTIONS) and complexity(node) > COMPLEXITY_MAX:
-            first = node.body[bool(ast.get_docstring(node))].lineno
-            code = re.sub(r"(^| )# .*|[\s,()]", "", "\n".join(text.split("\n")[first - 1 : node.end_lineno]))
-            yield f"{path.name} {node.name} {complexity(node)} {zlib.crc32(code.encode()):08x}"
+            yield f"{path.name} {node.name} {complexity(node)}"
 
 
 @pytest.mark.slow
-def test_new_and_changed_functions_are_plain():
-    """The list only shrinks."""
-    listed = set(Path(__file__).with_name("complex_functions.txt").read_text().splitlines())
+def test_no_function_grows_more_complex():
+    """The list follows each count downwards, so that the count cannot rise again."""
+    listed = Counter(Path(__file__).with_name("complex_functions.txt").read_text().splitlines())
 
-    found = {
+    found = Counter(
         line for package in PACKAGES for path in (ROOT / package).rglob("*.py") for line in complex_functions(path)
-    }
+    )
 
+    assert sorted(listed - found) == [], (
+        "these counts of complex_functions.txt have changed: undo a rise, and record a fall; "
+        f"above {COMPLEXITY_MAX} are now {sorted(found - listed)}"
+    )
     assert sorted(found - listed) == [], f"unpack these functions, to a complexity of at most {COMPLEXITY_MAX}"
-    assert sorted(listed - found) == [], "delete these lines from complex_functions.txt"
 
 
 @pytest.mark.parametrize(

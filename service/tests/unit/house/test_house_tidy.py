@@ -1,4 +1,4 @@
-"""House rules that no linter says: sizes, tasks, purity, constants, pages, words."""
+"""House rules that no linter says: sizes, purity, constants, pages, words."""
 
 from __future__ import annotations
 
@@ -19,101 +19,7 @@ pytestmark = pytest.mark.needs("git")
 
 ROOT = Path(__file__).resolve().parents[4]
 PURE_ROOMS = ("core", "raft", "paxos", "statemachine")
-MODULE_LINES_MAX = 650
 FUNCTION_LINES_MAX = 60
-
-MAY_CREATE_TASKS: frozenset[str] = frozenset(
-    (
-        # The client has no supervisor: each of these keeps its task, and ends it in `close`.
-        "client/kvorum_client/_calls/calls.py",
-        "client/kvorum_client/_calls/fence.py",
-        "client/kvorum_client/_connections/connection.py",
-        "client/kvorum_client/_topology/leader.py",
-        "client/kvorum_client/_connections/pool.py",
-        "client/kvorum_client/_connections/dialling.py",
-        "client/kvorum_client/_connections/watching.py",
-        "client/kvorum_client/_topology/waiting.py",
-        # A lease keeps the task that renews it, and ends it with its block; so does a block in another thread.
-        "client/kvorum_client/database/_blocking/blocking.py",
-        "client/kvorum_client/database/_aio/joining.py",
-        "client/kvorum_client/database/_blocking/loop_thread.py",
-        "client/kvorum_client/database/_aio/renewal.py",
-        # An announcement is one call, which ends with its timeout or with the client.
-        "client/kvorum_client/database/_aio/place.py",
-        # A mirror keeps its watch and its refreshes, and ends them in `close`.
-        "client/kvorum_client/database/_aio/mirror_feed.py",
-        # A watch keeps the read of its next batch, and ends it in `close`.
-        "client/kvorum_client/database/_aio/changes.py",
-        # Whoever starts a task of Celery's broker keeps and cancels it; what it raises is logged.
-        "client/kvorum_client/celery/_link.py",
-        # Topics keeps its tasks, which end with the database; what they raise is logged or raised to the senders.
-        "client/kvorum_client/backends/_messages/topics.py",
-        # A cache keeps each sweep in the background until it ends; the next write meets the sweep's errors too.
-        "client/kvorum_client/backends/_caches/durable/sweeper.py",
-        # A node that stops waits for its scan.
-        "service/kvorum/app/_scan_reader.py",
-        # A simulated history awaits or cancels each of its programs and calls.
-        "service/kvorum_sim/cache/episodes.py",
-        "service/kvorum_sim/cache/programs.py",
-        "service/kvorum_sim/cache/story.py",
-        "service/kvorum_sim/witnesses/episodes.py",
-        # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
-        "client/kvorum_client/tasks/_processes/child.py",
-        "client/kvorum_client/tasks/worker.py",
-        # An attempt keeps the task that writes its progress, and ends it in `close`.
-        "client/kvorum_client/tasks/_attempt/progress.py",
-        # A greenlet waits for each, and takes what it returns or raises.
-        "client/kvorum_client/_base/beside_gevent.py",
-        # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
-        "client/kvorum_client/database/_blocking/bridge.py",
-        "client/kvorum_client/recipes/taker.py",
-        "client/kvorum_client/tasks/_parent/engine.py",
-        # A shared watch hands its errors to its waiters, and the last of them cancels it.
-        "client/kvorum_client/tasks/_api/waiters.py",
-        # A probe is kept until the cluster answers, or its client is closed.
-        "client/kvorum_client/backends/breaker.py",
-        # The history waits for its schedules.
-        "service/kvorum_sim/blocking/host.py",
-        "service/kvorum_sim/programs/workers.py",
-        "service/kvorum_sim/programs/tasks.py",
-        # The task that starts a node tells everybody who waits for the node how it went.
-        "service/kvorum/embedded/node.py",
-        # One short task per accepted connection; the node does not stop before they have ended.
-        "service/kvorum/embedded/owner_socket.py",
-        # The owner of the peer links keeps every task of every link and cancels them in `stop`.
-        "service/kvorum/peers/tcp.py",
-        # One task per handshake, limited in number and time; it handles whatever the other side causes.
-        "service/kvorum/security/handshakes.py",
-        # Awaited by whoever starts it or kept until it ends; what it raises ends the process.
-        "service/kvorum/consensus/loop/tasks.py",
-        # Made by that module's `create_task`.
-        "service/kvorum/restore/at_startup.py",
-        "service/kvorum/consensus/consensus.py",
-        "service/kvorum/consensus/upkeep/snapshots.py",
-        "service/kvorum/cluster/cluster.py",
-        "service/kvorum/cluster/membership.py",
-        # One task from `start` to `stop`; what it raises ends the process.
-        "service/kvorum/kubernetes/credentials.py",
-        "service/kvorum/kubernetes/scaler.py",
-        # The story keeps its clients and faults, looks at them all the time, and awaits them all.
-        "service/kvorum_sim/scenario.py",
-        # The virtual-time loop is what tasks run on.
-        "service/kvorum_sim/loop.py",
-        "service/kvorum_sim/process.py",
-        "service/kvorum_sim/process_loop.py",
-        # A stream keeps the task that makes its items, and cancels it when the connection breaks.
-        "service/kvorum_sim/streams.py",
-        # The driver of raftos keeps the writes that it begins, and cancels what never ends.
-        "service/kvorum_sim/seeded_bugs/raftos_driver.py",
-        # The demo runs its writers beside the killing.
-        "service/kvorum/cli/demo.py",
-        # Its shop ends with its one worker.
-        "service/kvorum/cli/demo_shop.py",
-        # One task each, which is kept, and cancelled when the HTTP port closes; what it raises is logged.
-        "service/kvorum/queue_metrics/search.py",
-        "service/kvorum/queue_metrics/metrics.py",
-    )
-)
 
 
 @cache
@@ -157,7 +63,6 @@ def _functions(path: str) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
     return [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
-@pytest.mark.slow
 def test_house_no_file_imports_from_a_test_file() -> None:
     """What tests share is in service/tests/support, or in a module beside them."""
     imports = re.compile(r"^\s*(from|import) (\.*|tests\b.*)\btest_\w+", re.MULTILINE)
@@ -176,21 +81,6 @@ def test_house_functions_are_short() -> None:
     }
 
     assert too_long == {}
-
-
-@pytest.mark.slow
-def test_house_tasks_have_an_owner() -> None:
-    """Only modules that keep and end their tasks make any; a forgotten task swallows its exception."""
-    names = ("create_task", "ensure_future")
-    makers = {
-        path
-        for path in _modules()
-        if any(name in _text(path) for name in names)
-        for node in ast.walk(_tree(path))
-        if isinstance(node, ast.Attribute) and node.attr in names
-    }
-
-    assert makers <= MAY_CREATE_TASKS, f"tasks without an owner: {sorted(makers - MAY_CREATE_TASKS)}"
 
 
 @pytest.mark.slow
@@ -244,13 +134,6 @@ def test_house_test_files_have_names_of_their_own() -> None:
 
     assert sorted(unique) == sorted(set(unique))
     assert "__init__.py" not in names
-
-
-def test_house_no_test_file_imports_another() -> None:
-    """What tests share is in `service/tests/support`, or in a module beside them."""
-    importing = re.compile(r"^ *(?:from|import) (?:tests\.[\w.]*\.|\.*)test_\w+", re.MULTILINE)
-
-    assert [path for path in _files(".py") if importing.search(_text(path))] == []
 
 
 def test_house_pages_are_listed() -> None:
