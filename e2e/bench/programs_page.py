@@ -107,8 +107,8 @@ def _further(report: Report) -> Iterator[str]:
                     yield _rates(rows)
 
 
-def section(report: Report) -> str:
-    """All figures as Markdown."""
+def _published(report: Report) -> str:
+    """The figures that count in a mean, and the memory, as Markdown."""
     versions = ", ".join(f"{name} {version}" for name, version in report["versions"].items())
     parts = [
         (
@@ -120,12 +120,18 @@ def section(report: Report) -> str:
         "A ratio is the median of the rounds' ratios, and not the quotient of the two rates beside it.",
     ]
     parts += [_rates(rows, report) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
-    parts += _further(report)
-    if alone := [row for row in _rows(report, "kvorum") if row["programs"] == 1]:
-        parts += ["CPU time for one call of one program, in µs, in its client and in all three nodes:", _costs(alone)]
     if report["memory_mib"]:
         sizes = ", ".join(f"{NAMES[store]} {mib:,.0f} MiB" for store, mib in report["memory_mib"].items())
         parts.append(f"Resident memory of the largest node after the run: {sizes}.")
+    return "\n\n".join(parts)
+
+
+def section(report: Report) -> str:
+    """All figures as Markdown."""
+    parts = [_published(report)]
+    if alone := [row for row in _rows(report, "kvorum") if row["programs"] == 1]:
+        parts += ["CPU time for one call of one program, in µs, in its client and in all three nodes:", _costs(alone)]
+    parts += _further(report)
     return "\n\n".join(parts)
 
 
@@ -207,7 +213,7 @@ def publish(report: Report, root: Path) -> None:
     if [len(_rows(report, rival)) // len(CALLS) for rival in RIVALS] != [2, 2, 1]:
         raise ValueError("only a run with all calls, stores and numbers of programs can be published")
     page = root / "docs/performance.md"
-    figures = f"![The ratios of the tables below, as bars]({PICTURE})\n\n{section(report)}"
+    figures = f"![The ratios of the tables below, as bars]({PICTURE})\n\n{_published(report)}"
     text = _with_section(page, figures)
     page.with_name(PICTURE).write_text(picture(report), encoding="utf-8")
     page.write_text(text, encoding="utf-8")

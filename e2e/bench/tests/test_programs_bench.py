@@ -51,8 +51,9 @@ def test_publishing_replaces_the_marked_section_and_nothing_else(root):
     page, original = (root / PAGE).read_text(), (ROOT / PAGE).read_text()
     assert MEAN in page
     assert "| get | 1 | 800 | 400 | 1,600 | 4.0 | 0.5 |" in page
-    assert "| get-leader | 1 | 900 | 1,000 | 0.9 |" in page
-    assert "| lock | 70 | 70 | 70 | 300 | 300 | 300 |" in page
+    for side_row in ("| get-leader | 1 | 900 | 1,000 | 0.9 |", "| lock | 70 | 70 | 70 | 300 | 300 | 300 |"):
+        assert side_row in programs_page.section(_report())
+        assert side_row not in page
     assert "Z80" in page
     assert "Z81" not in page
     assert page.split(programs_page.BEGIN)[0] == original.split(programs_page.BEGIN)[0]
@@ -69,7 +70,7 @@ def test_further_rows_get_a_table_for_each_pair_of_stores_and_count_in_no_mean()
     report = _report() | {"slow_syncs": slow}
 
     before, after = programs_page.section(report).split(programs_page.FURTHER["slow_syncs"])
-    assert programs_page.section(_report()).startswith(before)
+    assert programs_page.section(_report()) == before.rstrip()
     assert after.count("---|\n| set | 4 | 90 | 10 | 9.0 |") == 2
     assert programs_page.FURTHER["overwritten"] not in before
 
