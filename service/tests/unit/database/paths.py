@@ -1,4 +1,4 @@
-"""Databases in memory whose calls take one of the five paths in the client's DESIGN.md, and that note each."""
+"""Databases in memory whose calls take one of the first five paths in the client's DESIGN.md, and that note each."""
 
 from __future__ import annotations
 
