@@ -17,8 +17,8 @@ from kvorum_sim.world import World
 class Site:
     """A cluster, and programs that use it."""
 
-    def __init__(self):
-        self.world = World(1, edge=True)
+    def __init__(self, seed=1):
+        self.world = World(seed, edge=True)
         self.inside = []
         """Names of the programs that are in their block."""
         self.entered = []

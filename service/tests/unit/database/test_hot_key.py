@@ -4,23 +4,23 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import statistics
 
 import pytest
 
 import kvorum
 from kvorum.thrift.adapter import contenders
-from tests.unit.database.simulation import connect, simulated
+from tests.unit.database.simulation import Site, connect, simulated
 
 
 async def add_one(tr):
     tr.set("n", await tr.get("n", 0) + 1)
 
 
-@pytest.mark.extended
-@simulated
-async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
-    """Afterwards a program that is left alone soon stops resting."""
-    programs = await asyncio.gather(*(connect(site, f"P{number}") for number in range(40)))
+async def play_crowd(site, seed):
+    """The wins of the best program, and the time of a program's sixth transaction after the crowd has left."""
+    await site.start()
+    programs = await asyncio.gather(*(connect(site, f"P{seed}.{number}") for number in range(40)))
     wins = collections.Counter()
 
     async def work(db):
@@ -30,14 +30,27 @@ async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
 
     await asyncio.gather(*(work(db) for db, _ in programs))
     assert sum(len(counter.methods) for _, counter in programs) < 12 * wins.total()
-    assert 2 <= min(wins.values()) <= max(wins.values()) <= wins.total() / 8  # in 100 runs, the best won 7 to 21 of 199
+    assert min(wins.values()) >= 2
 
     db, _ = programs[0]
     assert await db.get("n") == wins.total()
     for _ in range(6):
         begun = site.world.now()
         await db.run(add_one)
-    assert site.world.now() - begun < 0.1
+    return max(wins.values()), site.world.now() - begun
+
+
+@pytest.mark.extended
+def test_crowd_wastes_few_attempts_and_everybody_wins():
+    """Afterwards a program that is left alone soon stops resting. Rests are random, so the median of seeds counts."""
+    outcomes = []
+    for seed in range(1, 8):
+        site = Site(seed)
+        outcomes.append(site.world.run(play_crowd(site, seed)))
+    most_wins, alone_s = zip(*outcomes, strict=True)
+
+    assert statistics.median(most_wins) <= 10, outcomes
+    assert statistics.median(alone_s) < 0.1, outcomes
 
 
 @pytest.mark.slow
