@@ -1,11 +1,14 @@
 """What the caches do with sessions among other keys, and what they say of a dropped write."""
 
+from unittest import mock
+
 import pytest
 
 from kvorum_client.backends.cache import Cache
 from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache as DjangoCache
 from kvorum_client.backends.flask import KvorumCache as FlaskCache
+from kvorum_client.backends.values import Values
 
 
 @pytest.fixture(autouse=True)
@@ -33,6 +36,15 @@ def test_no_call_makes_a_session_evictable(framework):
 
     assert [cache.get(key) for key in ("page", "counter0")] == [None, None]
     assert [cache.get(start + key) for key in ("mixed", "counted", "anew")] == [1, 2, 3]
+
+
+def test_sessions_and_pages_share_one_commit():
+    """So no reader sees only a part of a `set_many`."""
+    cache = FlaskCache("memory:")
+    with mock.patch.object(Values, "overwrite", autospec=True, side_effect=Values.overwrite) as commit:
+        cache.set_many({"session:ana": 1, "page": 2})
+
+    assert (commit.call_count, cache.get_many("session:ana", "page")) == (1, [1, 2])
 
 
 @pytest.mark.parametrize(

@@ -74,3 +74,5 @@ def test_flask_keeps_sessions_and_drops_pages(full_url):
 
     assert [cache.set("session:abc", {"user": "ana"}), cache.set("page", "text")] == [True, False]
     assert cache.get_many("session:abc", "page") == [{"user": "ana"}, None]
+    assert cache.set_many({"page": "text", "session:abc": {"user": "bo"}}) == ["session:abc"]
+    assert cache.get_many("session:abc", "page") == [{"user": "bo"}, None]

@@ -32,6 +32,10 @@ def _rewrite(key: Name, head: Head | None = None) -> Write:
     return Write(1, size_of(key[0], len(head.body)), head.until, COUNTER)
 
 
+def _without_sessions(values: Mapping[Name, bytes]) -> dict[Name, bytes]:
+    return {key: value for key, value in values.items() if not isinstance(key, SessionName)}
+
+
 class Entries:
     """The values of one cache. Sessions are never evicted or dropped."""
 
@@ -76,20 +80,22 @@ class Entries:
         if until <= wall():
             await self.remove_many([*values])
             return set()
-        sessions: dict[Name, bytes] = {key: value for key, value in values.items() if isinstance(key, SessionName)}
-        if sessions:
-            with Reserved("sessions"):
-                await self.values.set_many(sessions, until)
-        others = {key: value for key, value in values.items() if key not in sessions}
-        return await self._set_evictable(others, until) if others else set()
-
-    async def _set_evictable(self, values: Mapping[Name, bytes], until: float) -> set[Name]:
-        dropped = {key for key, value in values.items() if not self._may_hold(key, value)}
+        evictable = _without_sessions(values)
+        dropped = {key for key, value in evictable.items() if not self._may_hold(key, value)}
         await self._drop([*dropped])
         for batch in _batches({key: value for key, value in values.items() if key not in dropped}):
-            if not await self._write(batch, until):
-                dropped.update(batch)
+            dropped |= await self._set_batch(batch, until)
         return dropped
+
+    async def _set_batch(self, values: Mapping[Name, bytes], until: float) -> set[Name]:
+        """Write values in one commit, or else only the sessions; returns the dropped keys."""
+        evictable = _without_sessions(values)
+        if evictable and await self._write(values, until):
+            return set()
+        sessions = {key: value for key, value in values.items() if key not in evictable}
+        with Reserved("sessions"):
+            await self.values.set_many(sessions, until)
+        return {*evictable}
 
     async def add(self, key: Name, value: bytes, until: float) -> bool:
         """Write a value if its key is missing; returns whether it did."""
@@ -101,9 +107,10 @@ class Entries:
     async def _write(self, values: Mapping[Name, bytes], until: float, *, exists: bool | None = None) -> bool:
         """Write values in one commit, or one value if it ``exists`` or not; returns whether it did."""
         is_add = exists is False
-        longest = max(map(len, values.values()))
+        evictable = _without_sessions(values)
+        longest = max(map(len, evictable.values()))
         is_spared = is_add and longest <= TINY_BYTES
-        sizes = {key: size_of(key[0], len(value)) for key, value in values.items()}
+        sizes = {key: size_of(key[0], len(value)) for key, value in evictable.items()}
 
         def note_all(tr: AsyncTransaction) -> None:
             book = tr / self._book
@@ -111,11 +118,11 @@ class Entries:
                 note(book, key[0], size, until, is_spared=is_spared)
 
         commit = partial(self._commit, values, until, exists=exists, also=note_all)
-        write = Write(len(values), sum(sizes.values()), until, COUNTER if is_spared else priority_of(longest))
-        may_hold = all(self._may_hold(key, value) for key, value in values.items())
+        write = Write(len(sizes), sum(sizes.values()), until, COUNTER if is_spared else priority_of(longest))
+        may_hold = all(self._may_hold(key, value) for key, value in evictable.items())
         is_written = await self._try(commit, write) if may_hold else None
         if is_written is None:
-            await self._drop([*values], is_add=is_add)
+            await self._drop([*evictable], is_add=is_add)
         elif is_written:
             await self._sweeper.pay_for(write)
         return bool(is_written)
