@@ -9,13 +9,22 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
+import select
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
+_END_OF_KEY: Final = re.compile(rb"-----END [A-Z ]*PRIVATE KEY-----")
+_CLOSE_WAIT_MS: Final = 1000
+"""How long a writer may be silent after a key, before its pipe counts as left open."""
+_READ_BYTES: Final = 65536
+
 _received: Final[dict[Path, bytes]] = {}
+_left_open: Final[set[Path]] = set()
+"""Another read of these pipes would never end."""
 
 
 def receive(path: Path) -> None:
@@ -23,11 +32,25 @@ def receive(path: Path) -> None:
     if path.is_file():
         _received.pop(path, None)
     elif path.is_fifo() and path not in _received:
-        _received[path] = path.read_bytes()
-    elif path.is_fifo():
+        with path.open("rb") as pipe:
+            _received[path] = _read(path, pipe.fileno())
+    elif path.is_fifo() and path not in _left_open:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
             os.set_blocking(pipe.fileno(), True)
-            _received[path] = pipe.read() or _received[path]
+            _received[path] = _read(path, pipe.fileno()) or _received[path]
+
+
+def _read(path: Path, pipe: int) -> bytes:
+    """Read until the writer closes the pipe, or is silent after a key."""
+    events = select.poll()
+    events.register(pipe, select.POLLIN)
+    data = b""
+    while more := os.read(pipe, _READ_BYTES):
+        data += more
+        if _END_OF_KEY.search(data) and not events.poll(_CLOSE_WAIT_MS):
+            _left_open.add(path)
+            break
+    return data
 
 
 def contents(path: Path) -> bytes:

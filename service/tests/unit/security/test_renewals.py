@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 
 from kvorum.cli.commands import app
 from kvorum.core.errors import StartupError
-from kvorum.security import certificates
+from kvorum.security import _pipes, certificates
 from kvorum.security.certificates import Credentials, Files
 from tests.support.renewals import BAD, DAY, FOR_NOBODY, HOST, INTERMEDIATE, NOT_FOR_PEERS, OTHER, ROOT, issue, trust
 from tests.support.waiting import eventually
@@ -146,6 +146,18 @@ def test_pipe_serves_every_reading(files, part):
     Credentials(files)
     node = Credentials(files, HOST, for_peers=True)
     assert (takes(node, always=False), takes(node), node.is_bad) == (False, True, False)
+
+
+def test_writer_of_a_key_may_leave_its_pipe_open(files, monkeypatch):
+    """As a supervisor does that sends the key to the node's standard input."""
+    monkeypatch.setattr(_pipes, "_CLOSE_WAIT_MS", 0)
+    key = files.key.read_bytes()
+    files.key.unlink()
+    os.mkfifo(files.key)
+    with files.key.open("r+b", buffering=0) as pipe:
+        pipe.write(key)
+        node = Credentials(files)
+        assert (takes(node), node.is_bad) == (True, False)
 
 
 @pytest.mark.parametrize("part", Files._fields)
