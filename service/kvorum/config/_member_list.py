@@ -20,14 +20,16 @@ def effective_endpoint(settings: Settings) -> str:
     if settings.deployment.advertise_endpoint is None:
         return settings.advertise_endpoint
     if settings.pod is not None:
-        return settings.pod.member(settings.node_id).client_endpoint
-    return settings.client_endpoints[settings.node_id]
+        listed = settings.pod.member(settings.node_id).client_endpoint
+    else:
+        listed = settings.client_endpoints[settings.node_id]
+    return settings.advertise_endpoint if same_endpoint(settings.advertise_endpoint, listed) else listed
 
 
 def warn_of_advertised_endpoint(settings: Settings, warnings: list[str]) -> None:
     """Add a warning if clients don't get ``[deployment] advertise_endpoint``."""
     wanted, effective = settings.advertise_endpoint, effective_endpoint(settings)
-    if wanted == effective or same_endpoint(wanted, effective):
+    if wanted == effective:
         return
     ignored = f'[deployment] advertise_endpoint = "{wanted}" is ignored: clients get {effective}'
     if settings.pod is not None:

@@ -29,6 +29,15 @@ def test_ignored_advertise_endpoint_gets_a_warning(environment, is_ignored):
     assert (f'advertise_endpoint = "public:9090" is ignored: clients get {stored}' in "".join(warnings)) == is_ignored
 
 
+def test_other_spelling_of_the_listed_address_is_kept():
+    """Scripts read that address from the output of check-config."""
+    environment = {LIST: "localhost:9090", "KVORUM_DEPLOYMENT__ADVERTISE_ENDPOINT": "127.0.0.1:9090"}
+    settings, warnings = load_settings(config_file=None, environment=environment, flags=Flags())
+
+    assert effective_endpoint(settings) == "127.0.0.1:9090"
+    assert "is ignored" not in "".join(warnings)
+
+
 def test_id_beyond_the_list_is_explained():
     """The members are nodes 0 and 2, and the list names only those two."""
     with pytest.raises(StartupError, match=r"replica_endpoints.*a removed node keeps its place"):
