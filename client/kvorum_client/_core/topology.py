@@ -217,7 +217,7 @@ class Topology:
     def refused_login(self, endpoint: str, now: float, *, is_anonymous: bool) -> bool:
         """A node knew no user here; whether to return to the given addresses, where a tunnel may add the login."""
         address = self.addresses.get(endpoint)
-        may_be_tunnels = [name for name, each in self.addresses.items() if each.given and each.only_node is None]
+        may_be_tunnels = {name for name, each in self.addresses.items() if each.given} - {*self.members.values()}
         if address is None or not may_be_tunnels:
             return False
         if address.given:
@@ -225,7 +225,7 @@ class Topology:
             return False
         if is_anonymous:  # no renewed credentials can change the answer
             address.shunned_until = math.inf
-        elif {*may_be_tunnels} & {*self._usable(now)}:
+        elif may_be_tunnels & {*self._usable(now)}:
             address.shun(now)
         return now < address.shunned_until
 

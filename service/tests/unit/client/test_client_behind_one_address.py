@@ -30,13 +30,14 @@ OFTEN = witnesses.ROUNDS_BEFORE_DIAL + 16
 
 
 class Site:
-    """Three nodes, the leader first. The address "one" leads to the next of `behind`."""
+    """The nodes, the leader first. The address "one" leads to the next of `behind`."""
 
     def __init__(self, world):
         self.world, self.sockets = world, world.clients.sockets
-        self.nodes = [(world.leader().node_id + step) % 3 for step in range(3)]
+        count = len(world.node_ids)
+        self.nodes = [(world.leader().node_id + step) % count for step in range(count)]
         self.servers = [world.process(node_id).server for node_id in self.nodes]
-        self.behind = itertools.repeat(self.nodes[1])
+        self.behind = itertools.repeat(self.nodes[1 % count])
         self.is_down = False
         self.dials, self.clients = [], []
         self.host = Host(world.loop)
@@ -89,11 +90,16 @@ class Site:
 
 
 @pytest.fixture
-def simulate(monkeypatch):
+def nodes():
+    return 3
+
+
+@pytest.fixture
+def simulate(monkeypatch, nodes):
     monkeypatch.setattr(edge, "ThriftSettings", partial(ThriftSettings, connections_max=LIMIT))
     monkeypatch.setattr(witnesses, "CROWDED_S", math.inf)
     monkeypatch.setattr(sockets._Flow, "_piece", lambda _, size: size)  # an answer in pieces dismisses its witness
-    world = World(1, nodes=3, edge=True)
+    world = World(1, nodes=nodes, edge=True)
     world.network.delay_s_max = 0.0005
 
     async def run(story):
@@ -154,6 +160,7 @@ def test_program_returns_to_the_tunnel_that_logs_in(simulate, options, token):
     simulate(story)
 
 
+@pytest.mark.parametrize("nodes", [1, 3])
 def test_calls_and_watches_wait_for_a_tunnel_that_restarts(simulate):
     """Meanwhile the members' own addresses refuse them."""
 
