@@ -3,8 +3,8 @@ What `kvorum archive` costs clients at the sustained peak, whether it keeps up, 
 
 Starts three fresh nodes that keep 30 s of history, and SeaweedFS. 64 connections overwrite 100,000 random values
 without a pause. The archiver encrypts, and stores once in each window. It is frozen for one window, catches up in the
-next, which does not count, and runs as usual in the third. Then the archive is restored: to its beginning, to its
-middle, and to its end.
+next, which does not count, and runs as usual in the third. Then the archive is restored: to its beginning, to a tenth
+of it, and to its end.
 """
 
 import os
@@ -34,6 +34,7 @@ from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 PREFIX = f"s3://{BUCKET}/bench/"
 BEHIND_S_MAX = 10
 MEMORY_MIB_MAX = 200
+LOG_PARTS = 10
 
 
 def add_options(parser: Parser) -> None:
@@ -85,7 +86,7 @@ def restore_cost(folder: Path, weed: Weed, version: int) -> Cost:
 
 def replay_growth(folder: Path, weed: Weed, window: Window) -> float:
     """
-    The CPU time of replaying the whole log, as a multiple of that for its first half.
+    The CPU time of replaying the whole log, as a multiple of that for its first tenth.
 
     Two series of restores share one core, so a change of the machine's speed affects both alike. If the replay is
     linear, both series are the same amount of work.
@@ -96,13 +97,15 @@ def replay_growth(folder: Path, weed: Weed, window: Window) -> float:
         os.sched_setaffinity(0, [core])  # for this thread, and the commands that it starts
         return [restore_cost(folder, weed, version).cpu_seconds for version in versions]
 
-    middle = (window.first + window.last) // 2
+    end_of_part = window.first + (window.last - window.first) // LOG_PARTS
+    beginnings = [window.first] * (LOG_PARTS - 1)
+    parts = [end_of_part] * LOG_PARTS
     with ThreadPoolExecutor() as threads:
-        to_the_ends = threads.submit(cpu_seconds, window.first, window.last)
-        to_the_middle = threads.submit(cpu_seconds, middle, middle)
-    none, whole = to_the_ends.result()
-    half = statistics.mean(to_the_middle.result())
-    return (whole - none) / (half - none)
+        to_the_ends = threads.submit(cpu_seconds, *beginnings, window.last)
+        to_the_part = threads.submit(cpu_seconds, *parts)
+    *without_replay, whole = to_the_ends.result()
+    none, part = statistics.mean(without_replay), statistics.mean(to_the_part.result())
+    return (whole - none) / (part - none)
 
 
 def archived(harness: Harness, weed: Weed) -> Window:
@@ -153,5 +156,5 @@ def run(harness: Harness) -> None:
         at_most("most seconds behind", max(figures["behind_s"]), BEHIND_S_MAX),
         at_most("the archiver's peak MiB", figures["peak_mib"], MEMORY_MIB_MAX),
         at_least(replay, harness.ratio(replay, [entries / (whole - none)], [peak]), 1),
-        guards.REPLAY_GROWTH.judge("growth of replay's CPU time at twice the log", figures["growth"]),
+        guards.REPLAY_GROWTH.judge("growth of replay's CPU time at ten times the log", figures["growth"]),
     ]

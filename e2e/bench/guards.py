@@ -1,7 +1,8 @@
 """
 The limits of figures that vary from run to run: every good commit keeps them, so a miss means a regression.
 
-Each limit is the worst median of any good commit on either processor, an AMD EPYC or an Intel Xeon, with a margin.
+A limit begins from the worst median on either processor, an AMD EPYC or an Intel Xeon, with a margin.
+A later figure may tighten a limit, but never loosens it.
 """
 
 from collections.abc import Callable
@@ -37,7 +38,7 @@ def _ceiling(worst: float) -> Guard:
 # The comment beside a guard has the range of good commits' medians, if there were several.
 
 # steady: as multiples of etcd's figures
-PEAK_RATE: Final = _floor(1.42)  # to 1.48 on the Xeon; 1.49 to 2.13 on the EPYC
+PEAK_RATE: Final = _floor(1.48)  # 1.42 to 1.48 on the Xeon; 1.49 to 2.13 on the EPYC
 PACED_P99: Final = _ceiling(0.87)  # from 0.23
 PACED_CPU: Final = _ceiling(0.84)  # from 0.50
 PACED_WRITTEN: Final = _ceiling(1.28)  # from 0.82
@@ -53,18 +54,18 @@ TASK_TIME: Final = _ceiling(2.3)  # from 1.9
 CELERY_RATE: Final = _floor(0.61)  # to 0.79
 CELERY_TIME: Final = _ceiling(3.25)  # from 2.51
 CELERY_COMMITS: Final = _ceiling(2.25)
-CELERY_REQUESTS: Final = _ceiling(13.6)  # from 12.3
+CELERY_REQUESTS: Final = _ceiling(12.3)  # to 13.6
 
 # cache-speed: the memory cache's rates as multiples of Redis's, and its CPU time as a share of the durable cache's
 CACHE_RATES: Final = {
     "page": _floor(0.60),  # to 0.88
     "reading-page": _floor(0.76),  # to 0.93
     "page-many": _floor(0.59),  # to 0.85
-    "get": _floor(1.04),  # to 1.38
+    "get": _floor(1.11),  # 1.04 to 1.38
     "set-2k": _floor(0.38),  # to 0.43
     "set-100k": _floor(0.46),  # to 0.54
 }
-PAGE_CPU: Final = _ceiling(0.23)  # from 0.13
+PAGE_CPU: Final = _ceiling(0.21)  # 0.13 to 0.23
 
 # cache-bounds
 FLOOD_TURN_MS: Final = _ceiling(47 * SLOWER_PROCESSOR)  # from 30
@@ -80,5 +81,5 @@ COMMIT_RATE: Final = _floor(1.0)
 
 # The benchmarks without a published figure
 ARCHIVED_RATE: Final = _floor(0.88)
-REPLAY_GROWTH: Final = _ceiling(2.0)  # a linear replay takes twice as long for twice the log
+REPLAY_GROWTH: Final = Guard(at_most, 12)  # for ten times the log
 IDLE_PERCENT: Final = _ceiling(1.2 * SLOWER_PROCESSOR)
