@@ -30,7 +30,7 @@ def _failed(runs, earlier=()):
 AT_LIMITS = {
     "light": {"written_mb_s": 5.2},
     "paced": {"p99_ms": 11.2, "cpu_percent": 54, "written_mb_s": 6.6},
-    "peak": {"rate_per_s": 2190},
+    "peak": {"rate_per_s": 2290},
     "queue": {},
 }
 
@@ -45,7 +45,7 @@ AT_LIMITS = {
         ("paced", {"cpu_percent": 55}, "CPU"),
         ("paced", {"written_mb_s": 6.7}, "disk"),
         ("paced", {"end": {"largest_bytes": 200 * 2**20}}, "largest"),
-        ("peak", {"rate_per_s": 2170}, "writes/s"),
+        ("peak", {"rate_per_s": 2270}, "writes/s"),
         ("queue", {"rate_per_s": 1799}, "rate in every window"),
         ("queue", {"end": {"compacted_bytes": 0}}, "largest"),
     ],
