@@ -25,7 +25,7 @@ from kvorum.consensus.base import frames
 from kvorum.consensus.requests.grouping import GROUP_FROM, Grouping
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, operation_flaw, passes_quota
 from kvorum.core.entries import HEADER_BYTES
-from kvorum.core.errors import ErrorCode, KvorumError, Refusal
+from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import (
     APPEND_BYTES_MAX,
     ENTRY_BYTES_MAX,
@@ -331,7 +331,8 @@ class Proposals:
     def _passes_when_full(self, payload: bytes) -> bool:
         passes = passes_quota(payload, TAG_BYTES) or self.reserve.take(payload[RESERVE_AT], len(payload))
         if passes:
-            with contextlib.suppress(KvorumError):  # a store that can't be read must not lose the proposal
+            # A store that can't be read must not lose the proposal. rocksdict reports damage as a bare Exception.
+            with contextlib.suppress(Exception):
                 self.reserve.count_deletes(payload, self.value_of)
         return passes
 

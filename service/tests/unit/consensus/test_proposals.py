@@ -686,13 +686,13 @@ def test_each_part_of_the_reserve_leaves_room_for_the_next(*, is_disk: bool):
     assert [payload[RESERVE_AT] for payload in host.appended] == [1, 1, 1, 1, 1, 2, 2, 2, 3, 3]
 
 
-@pytest.mark.parametrize("is_damaged", [False, True])
-def test_ack_in_a_full_store_earns_room_for_results(*, is_damaged: bool):
+@pytest.mark.parametrize("error", [None, StorageFailedError(), Exception("Corruption: block checksum mismatch")])
+def test_ack_in_a_full_store_earns_room_for_results(error):
     """If the message can't be read, the ack passes all the same."""
 
     def value_of(_family: bytes, _key: bytes) -> bytes:
-        if is_damaged:
-            raise StorageFailedError
+        if error:
+            raise error
         return bytes(50)
 
     host, subject = build()
@@ -706,7 +706,7 @@ def test_ack_in_a_full_store_earns_room_for_results(*, is_damaged: bool):
     subject.flush()
     reserve.look(800, 800, math.inf, is_in_use=True)
 
-    assert (len(host.appended), reserve.take(RESERVE_PARTS[b"work"], 50)) == (1, not is_damaged)
+    assert (len(host.appended), reserve.take(RESERVE_PARTS[b"work"], 50)) == (1, error is None)
 
 
 def test_forward_that_expires_while_the_leader_is_silent_is_refused_once_it_speaks():
