@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 import subprocess
+from functools import partial
 
 import pytest
 
@@ -14,9 +15,18 @@ pytestmark = pytest.mark.needs("git")
 MAKEFILE = """
 Makefile: ;
 %:
-\t@echo $@ $(SIM_FIRST) $(SIM_SEEDS)
+\t@echo $@ $(SIM_FIRST) $(SIM_SEEDS) $(FIGURES)
 \t@test $@ != "$$BROKEN"
 \t@test $@ != "$$WRITING" || touch forgotten
+"""
+BENCHMARK = """
+[[ $3 == bench ]] || exit 0
+name=$4 result=${!#}
+case $name in
+    "$BROKEN") exit 2 ;;
+    "$BUSY") echo '{"publishable": false}' >"$result" ;;
+    *) echo '{"publishable": true}' >"$result" ;;
+esac
 """
 
 
@@ -95,6 +105,51 @@ def test_repair_repeats_only_the_parts_that_it_can_affect(checkout):
     assert checkout.parts_that_are("due") == parts
 
 
+def test_publishing_the_figures_does_not_repeat_their_benchmarks(checkout):
+    """A change of their options or of a benchmark does."""
+    published = ["README.md", "docs/performance.md", "docs/programs.svg", "e2e/bench/README.md", "e2e/bench/guards.py"]
+
+    for method in (".ci/figures", "e2e/bench/steady.py"):
+        checkout.check("figures")
+        checkout.commit(dict.fromkeys(published, method))
+        assert checkout.parts_that_are("passed") == ["figures"]
+
+        checkout.commit({method: ""})
+        assert checkout.parts_that_are("passed") == []
+
+
+@pytest.fixture
+def figures(checkout):
+    """Runs the real `.ci/figures`. `BROKEN` names a benchmark or etcd, and `BUSY` a benchmark on a busy machine."""
+    shutil.copy(ROOT / ".ci/figures", checkout.folder / ".ci")
+    folder = checkout.folder / "build/peers/python/bin"
+    folder.mkdir(parents=True)
+    scripts = dict.fromkeys(["micromamba", "redis-server", "sleep", "sync"], "")
+    scripts |= {"python": BENCHMARK, "etcd": '[[ $BROKEN != etcd ]] && echo "etcd Version: 3.7.4"'}
+    for name, script in scripts.items():
+        (folder / name).write_text(f"#!/bin/bash\n{script}\n")
+        (folder / name).chmod(0o755)
+    return partial(checkout.run, ".ci/figures", PATH=f"{folder}:{os.environ['PATH']}")
+
+
+def test_failed_benchmark_does_not_stop_the_others(figures):
+    """The result of an earlier run does not pass for that of the failed one."""
+    assert figures().returncode == 0
+
+    done = figures(BROKEN="steady", BUSY="tasks")
+
+    assert done.returncode == 1
+    assert done.stdout.endswith("beside etcd 3.7.4; failed: steady; not publishable: steady tasks\n")
+
+
+def test_figures_are_not_measured_without_etcd(figures):
+    """Two benchmarks would pass without a comparison."""
+    done = figures(BROKEN="etcd")
+
+    assert done.returncode == 1
+    assert "begins" not in done.stdout
+
+
 def test_second_run_hides_no_failure(checkout):
     """The later parts still run, and the commit keeps its failure. The next commit must pass the part itself."""
     assert checkout.check(BROKEN="crash")[0] == 1
@@ -125,7 +180,7 @@ def test_check_does_not_begin_without_a_cluster(checkout):
 
 def test_callers_options_narrow_no_part(checkout):
     """Neither those of the environment nor those of `make release-check`."""
-    done = checkout.run(".ci/release", "paxos", SIM_SEEDS="1", MAKEFLAGS="SIM_SEEDS=2")
+    done = checkout.run(".ci/release", "paxos", SIM_SEEDS="1", FIGURES="tasks", MAKEFLAGS="SIM_SEEDS=2")
 
     assert re.search(r": sim \d+\n", done.stdout)
 
