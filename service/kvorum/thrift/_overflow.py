@@ -80,8 +80,8 @@ class Overflow:
         call = self._routes.read(data, 0)
         if call is None:
             return None
-        name, _, seqid, request = call
-        if name != b"getStatus" or not request.hears_refusal:
+        route, (_, seqid, request) = call
+        if route.method.name != "getStatus" or not request.hears_refusal:
             return None
         fields = {"success": False, "error": self._why, "error_code": ErrorCode.UNAVAILABLE, "turned_away": True}
         return encode_reply("getStatus", seqid, fields)

@@ -24,15 +24,15 @@ if TYPE_CHECKING:
     from typing import Protocol
 
     from kvorum.core.ports import PendingWrite
+    from kvorum.thrift._connection.caller import Caller
+    from kvorum.thrift._connection.pipeline import Pipeline
     from kvorum.thrift.heavy_clients import HeavyClients
 
     class Writer(Protocol):
         """What this needs of a connection."""
 
-        flow: Flow
-        address: str
-        proofs: tuple[str, ...]
-        running: int
+        pipeline: Pipeline
+        caller: Caller
         closed: bool
         half_closed: bool
 
@@ -132,7 +132,7 @@ class Admission:
         if (count_at := _COUNT_AT.get(body[0])) is not None:
             call.work = work = work + int.from_bytes(body[count_at : count_at + 4], "big")
         connection = call.connection
-        is_light = work <= LIGHT_WORK and connection.running == 1
+        is_light = work <= LIGHT_WORK and connection.pipeline.running == 1
         if is_light and self._light_load < LIGHT_LOAD_MAX:
             self._light_load += work
             call.load = 0
@@ -171,11 +171,11 @@ class Admission:
 
     def _queue(self, body: bytes, call: Write) -> None:
         connection = call.connection
-        flow = connection.flow
+        flow = connection.pipeline.flow
         flow.waiting.append((call, body))
         self.waiting_count += 1
         self._waiting_bytes += len(body) + CALL_BYTES
-        self.heavy_clients.note(call.received, connection.address, connection.proofs, call.work)
+        self.heavy_clients.note(call.received, connection.caller.address, connection.caller.proofs, call.work)
         if not flow.has_turn:
             self._line_up(flow)
         if not self._is_looking:

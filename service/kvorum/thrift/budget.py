@@ -75,11 +75,15 @@ class Budget:
 class Holder(Protocol):
     """What the backlog needs of a connection."""
 
-    address: str
     held: int
     """Bytes it has in the backlog; written by `Backlog` alone."""
     held_since: float
     """When the message that is not complete began; without one, when it began to hold anything."""
+
+    @property
+    def address(self) -> str:
+        """The client's address."""
+        ...
 
     @property
     def is_receiving(self) -> bool:

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.security.handshakes import Secured
-    from kvorum.thrift.connection import Host, Unsent
+    from kvorum.thrift.connection import Server, Unsent
     from kvorum.thrift.protocol.compact import Steps
 
 FRAME_HEAD_BYTES: Final = 4
@@ -60,10 +60,10 @@ class TranslatedConnection(Connection):
         "_writing",
     )
 
-    def __init__(self, host: Host, first: int, secured: Secured | None = None) -> None:
+    def __init__(self, server: Server, first: int, secured: Secured | None = None) -> None:
         """``first`` is the first byte of the connection."""
-        super().__init__(host, secured)
-        self._has_form = True
+        super().__init__(server, secured)
+        self._is_new = False
         self._framed = first != PROTOCOL
         self._compact: bool | None = None if self._framed else True
         self._came = 0
@@ -90,14 +90,14 @@ class TranslatedConnection(Connection):
 
     def data_received(self, data: bytes) -> None:
         """Take bytes in the client's form."""
-        if self._draining:
+        if self.stream.is_draining:
             return
         self._came = len(data)
         if not self._framed:
             self._take_in(data)
             return
         at = 0
-        while at < len(data) and not self._draining:
+        while at < len(data) and not self.stream.is_draining:
             if not self._frame_left:
                 taken = FRAME_HEAD_BYTES - len(self._head)
                 self._head += data[at : at + taken]
@@ -114,7 +114,7 @@ class TranslatedConnection(Connection):
             at += len(piece)
             self._frame_left -= len(piece)
             self._take_in(piece)
-            if not self._frame_left and self._partial and not self._busy and not self._compact:
+            if not self._frame_left and self._parser.partial and not self._parser.is_ready and not self._compact:
                 self._reject(Malformed.LENGTH)  # a frame holds whole messages
 
     def shared_watches(self) -> NoReturn:
@@ -124,7 +124,7 @@ class TranslatedConnection(Connection):
     def _begin_frame(self) -> bool:
         self._frame_left = int.from_bytes(self._head, "big")
         self._head.clear()
-        if 0 < self._frame_left <= self._routes.message_bytes_max:
+        if 0 < self._frame_left <= self.edge.settings.message_bytes_max:
             return True
         self._reject(Malformed.LENGTH)
         return False
@@ -144,7 +144,7 @@ class TranslatedConnection(Connection):
     def _read_on(self) -> None:
         """Translate until there are no more bytes, or others should have their turn."""
         self._translating = False
-        if self.closed or self._draining:
+        if self.closed or self.stream.is_draining:
             return
         try:
             state = next(self._steps)
@@ -152,7 +152,7 @@ class TranslatedConnection(Connection):
             self._reject(malformed.reason)
             return
         self._feed.add(b"")  # lets go of what was translated: the client may send nothing more for long
-        self._note_held()
+        self._charge_memory()
         out = self._feed.out
         if out:
             self._feed.out = bytearray()
@@ -188,6 +188,7 @@ class TranslatedConnection(Connection):
         super().flush(now)
 
     def _write(self, replies: list[bytes]) -> None:
+        replies = [reply for reply in replies if reply]  # a call that has used `write_large` leaves an empty reply
         if self._compact:
             self._replies += replies
             if len(self._replies) == len(replies):
@@ -195,11 +196,11 @@ class TranslatedConnection(Connection):
         else:
             super()._write([part for reply in replies for part in (_frame_head(len(reply)), reply)])
 
-    def _write_parts(self, parts: list[bytes], size: int) -> None:
+    def _write_parts(self, parts: list[bytes]) -> None:
         if self._compact:
             self._write([b"".join(parts)])
         else:
-            super()._write_parts([_frame_head(size), *parts], size)
+            super()._write_parts([_frame_head(sum(map(len, parts))), *parts])
 
     def _unsent_bytes(self) -> int:
         """Also of those that wait for their translation."""
@@ -213,18 +214,18 @@ class TranslatedConnection(Connection):
                 feed.add(self._replies[0])
                 self._reply = to_compact(feed)
             if next(self._reply, None) is not None:
-                if not self._choked:
+                if not self.stream.is_blocked:
                     super().pause_writing()
                 self.edge.scheduler.add(self._writing)
                 return
             self._reply = None
             self._replies.popleft()
-            if self._transport is not None:
+            if self.stream.transport is not None:
                 head = _frame_head(len(feed.out)) if self._framed else b""
-                self._transport.write(head + feed.out)
+                self.stream.transport.write(head + feed.out)
             feed.out = bytearray()
             feed.add(b"")  # lets go of the reply: the client may take nothing for long
-        if self._choked and not self._blocked and not self.closed:
+        if self.stream.is_blocked and not self._blocked and not self.closed:
             super().resume_writing()
 
     def pause_writing(self) -> None:

@@ -82,7 +82,7 @@ class Enforcement:
         now = edge.clock()
         ended = edge.service_accounts.ended if edge.service_accounts is not None else ()
         for connection in self._connections:
-            if now >= connection.proven_until or connection.proven_by in ended:
+            if now >= connection.caller.proven_until or connection.caller.proven_by in ended:
                 connection.prove(UNPROVEN)
 
     def _judge(self) -> None:

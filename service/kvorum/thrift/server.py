@@ -241,12 +241,12 @@ class ThriftServer:
         """Take a connection into the table; the longest idle one of the greediest address may have to leave."""
         if self._stopping:
             return False
-        if not self._admits(connection.address):
+        if not self._admits(connection.caller.address):
             self._turn_away(connection)
             return False
         self._connections[connection] = None
         self._empty.clear()
-        if connection.secured is not None and connection.is_stranger:
+        if connection.stream.secured is not None and connection.caller.is_stranger:
             self._note_stranger(connection)
         return True
 
@@ -260,11 +260,12 @@ class ThriftServer:
         now = self.edge.clock()
         if now - self._full_logged >= LOG_INTERVAL_S:
             self._full_logged = now
+            by_address = Counter(each.caller.address for each in self._connections)
             self._log.warning(
                 "the limit of connections is reached: new ones are refused, or replace others",
                 limit=self.settings.connections_max,
                 set_by=self.settings.connections_set_by,
-                most_from=dict(Counter(each.address for each in self._connections).most_common(ADDRESSES_LOGGED)),
+                most_from=dict(by_address.most_common(ADDRESSES_LOGGED)),
                 refused_total=self.connections_refused,
                 displaced_total=self.connections_displaced,
             )
@@ -282,7 +283,7 @@ class ThriftServer:
         if len(strangers) > TLS_STRANGERS_MAX:
             oldest = next(iter(strangers))
             del strangers[oldest]
-            if oldest.is_stranger:
+            if oldest.caller.is_stranger:
                 self.connections_displaced += 1
                 oldest.abort()
 
@@ -297,11 +298,11 @@ class ThriftServer:
             return False
         by_address: dict[str, list[Connection]] = {}
         for connection in self._connections:
-            by_address.setdefault(connection.address, []).append(connection)
+            by_address.setdefault(connection.caller.address, []).append(connection)
         greediest = max(by_address.values(), key=len, default=[])
         found = min((c for c in greediest if c.idle), key=lambda c: c.received, default=None)
         if found is None or now - found.received < self.settings.connection_idle_s:
-            if len(greediest) * 2 <= self.settings.connections_max or greediest[0].address == address:
+            if len(greediest) * 2 <= self.settings.connections_max or greediest[0].caller.address == address:
                 if now - self._searched_at >= SEARCH_S:
                     self._searched_at, self._searched_for = now, frozenset()
                 self._searched_for |= {address}
@@ -322,7 +323,7 @@ class ThriftServer:
 
     def hand_over(self, connection: Connection, data: bytes) -> bool:
         """Let another kind of connection go on, if these bytes begin TLS or another form of Thrift."""
-        if data[0] == handshakes.START and self.tls is not None and connection.secured is None:
+        if data[0] == handshakes.START and self.tls is not None and connection.stream.secured is None:
             socket = connection.give_up()
             self.lost(connection)
             if socket is not None:
@@ -334,7 +335,7 @@ class ThriftServer:
         self._connections.pop(connection, None)
         self._came_as_strangers.pop(connection, None)
         if transport is not None:
-            other = TranslatedConnection(self, data[0], connection.secured)
+            other = TranslatedConnection(self, data[0], connection.stream.secured)
             transport.set_protocol(other)
             other.connection_made(transport)
             other.data_received(data)
@@ -356,7 +357,7 @@ class ThriftServer:
             self._log.warning(
                 "malformed input, connection closed",
                 reason=reason,
-                peer=connection.address,
+                peer=connection.caller.address,
                 unlogged_before=self._malformed_unlogged,
             )
             self._malformed_unlogged = 0

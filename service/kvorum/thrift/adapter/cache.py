@@ -108,7 +108,7 @@ class CacheGetCall(CacheCall, method="cacheGet"):
 
     def _answer_at_once(self, name: bytes | None, keys: list[bytes] | None) -> bool:
         connection = self.connection
-        if name is None or type(keys) is not list or not connection.is_next(self):
+        if name is None or type(keys) is not list or not connection.pipeline.is_next(self):
             return False
         if len(name) > NAME_BYTES_MAX or sum(map(len, keys)) > connection.edge.key_bytes_max:
             return False

@@ -31,8 +31,10 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.security.rights import Rights
+    from kvorum.thrift._connection.caller import Caller
+    from kvorum.thrift._connection.pipeline import Pipeline
+    from kvorum.thrift._connection.retries import Retries
     from kvorum.thrift.adapter.edge import Edge
-    from kvorum.thrift.admission import Flow
     from kvorum.thrift.rules import Method
     from kvorum.thrift.settings import ThriftSettings
 
@@ -40,42 +42,21 @@ if TYPE_CHECKING:
         """What a call needs of its connection."""
 
         edge: Edge
-        flow: Flow
-        address: str
-        proofs: tuple[str, ...]
-        """What it has shown to say who it is, the most important first; see `security.access`."""
-        proven_until: float
-        """When that ends, on the edge's clock."""
-        rights: Rights | None
-        """What its client may do; None: everything."""
-        running: int
-        """Calls that are started and not decided."""
+        pipeline: Pipeline
+        caller: Caller
+        retries: Retries
         closed: bool
         half_closed: bool
         """The client sends nothing more."""
         marked: bool
         """It will be flushed in this turn of the loop anyway."""
-        unscreened: set[int]
-        """The orders whose next call has to pass `screen`."""
-
-        def screen(self, call: Call) -> Refusal | None:
-            """Note whether the client retries; a refusal sends it away."""
-            ...
-
-        def is_next(self, call: Call) -> bool:
-            """Whether this call is the oldest unanswered one."""
-            ...
 
         def shared_watches(self) -> Any:
             """Its `shared_watches.SharedWatches`."""
             ...
 
-        def hold_back(self) -> None:
-            """Start no call after the one that is being started, until `go_on`."""
-            ...
-
         def go_on(self) -> None:
-            """Start those that were held back."""
+            """Start the calls that `Pipeline.hold_back` has kept waiting."""
             ...
 
         def wake(self, call: Call) -> None:
@@ -143,9 +124,13 @@ class Call(ABC):
         self.received = received
         self.request = request
         self.reply: bytes | None = None
+        """Set when the call is decided. Empty if the call writes its reply by another way."""
         self.queued = False
+        """`begin` has returned. From then on, the call must wake its connection when it is decided."""
         self.ready = False
+        """The call is a read that routing allows, and that waits for `read_now`."""
         self.weight = 0
+        """The memory of the call and its request, in bytes; 0 for a lone call."""
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - most requests have no list
@@ -179,11 +164,11 @@ class Call(ABC):
     def begin(self) -> None:
         """Start, whatever happens."""
         try:
-            connection = self.connection
-            rights = connection.rights
+            rights = self.connection.caller.rights
+            retries = self.connection.retries
             if rights is not None and (refusal := self.forbidden(rights)) is not None:
                 self.forbid(rights, refusal)
-            elif self.method.order in connection.unscreened and (refusal := connection.screen(self)) is not None:
+            elif self.method.order in retries.unscreened and (refusal := retries.screen(self)) is not None:
                 self.fail(refusal)
             else:
                 self.start()
@@ -201,7 +186,7 @@ class Call(ABC):
         self.reply = reply
         self.method.ok += 1
         connection = self.connection
-        connection.running -= 1
+        connection.pipeline.running -= 1
         if self.queued and not connection.marked:
             connection.wake(self)
 
@@ -213,7 +198,7 @@ class Call(ABC):
         self.reply = self.failure_reply(refusal)
         method.failed[refusal.code] = method.failed.get(refusal.code, 0) + 1
         connection = self.connection
-        connection.running -= 1
+        connection.pipeline.running -= 1
         if self.queued and not connection.marked:
             connection.wake(self)
 
@@ -228,7 +213,7 @@ class Call(ABC):
     def forbid(self, rights: Rights, refusal: Refusal) -> None:
         """Answer that the client may not do this."""
         edge = self.connection.edge
-        address = self.connection.address
+        address = self.connection.caller.address
         edge.audit.refused(edge.clock(), user=rights.user, address=address, method=self.method.name, code=refusal.code)
         self.fail(refusal)
 
@@ -305,7 +290,7 @@ class ReadCall(Call):
 
     def permitted(self) -> None:
         """Reading is legal right now: read if it is this call's turn, else when it comes."""
-        if not self.queued and self.connection.is_next(self):
+        if not self.queued and self.connection.pipeline.is_next(self):
             self.read()
         else:
             self.ready = True
@@ -344,7 +329,7 @@ class UnknownMethodCall(ForEverybody, Call):
         method = self.method
         method.failed["UNKNOWN_METHOD"] = method.failed.get("UNKNOWN_METHOD", 0) + 1
         self.reply = encode_unknown_method(self.request, self.seqid)
-        self.connection.running -= 1
+        self.connection.pipeline.running -= 1
 
     def failure_reply(self, refusal: Refusal) -> bytes:  # noqa: ARG002 - there is no reply that could say it
         """Encode the same answer for a call that had to wait too long."""

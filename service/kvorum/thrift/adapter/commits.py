@@ -120,7 +120,7 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
             return
         self.deadline = deadline_of(self.received, timeout_s, request.deadline_ms)
         commit = yield from judge_commit(request, edge.settings, edge.state.cluster_version)
-        rights = self.connection.rights
+        rights = self.connection.caller.rights
         if rights is not None and (refusal := (yield from forbidden_commit(commit, rights, edge))) is not None:
             # Safety: cut the request, for the commit's conflict ranges may be merged with those of a neighbour.
             if (yield from _cut_to_grants(request, rights)):

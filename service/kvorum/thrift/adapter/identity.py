@@ -92,7 +92,7 @@ class AuthenticateCall(ForEverybody, Call, method="authenticate"):
         self.answer(user=user)
 
     def _deny(self, flaw: Refusal, shown: str) -> None:
-        edge, address = self.connection.edge, self.connection.address
+        edge, address = self.connection.edge, self.connection.caller.address
         if not edge.access.closed:
             self.fail(flaw)  # nobody is kept out, and nobody should wait
             return
@@ -107,7 +107,7 @@ class AuthenticateCall(ForEverybody, Call, method="authenticate"):
         edge.later(FAILURE_S, lambda: self._answer_late(flaw))
 
     def _answer_late(self, flaw: Refusal) -> None:
-        denials, address = self.connection.edge.denials, self.connection.address
+        denials, address = self.connection.edge.denials, self.connection.caller.address
         denials[address] -= 1
         if not denials[address]:
             del denials[address]

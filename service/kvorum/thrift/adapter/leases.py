@@ -71,7 +71,7 @@ class GrantLeaseCall(ForWriters, WriteCall, method="grantLease"):
             if not 0 < len(queue) <= most:
                 refuse(ErrorCode.INVALID_KEY, f"queue: the name of a lock has 1 to {most} bytes, not {len(queue)}")
             check_value(holder, HOLDER_BYTES_MAX, "holder")
-        owner = edge.access.user_of(*self.connection.proofs).encode() if edge.access.closed else b""
+        owner = edge.access.user_of(*self.connection.caller.proofs).encode() if edge.access.closed else b""
         body = encode_operation(GrantLease(self.number, owner, queue or b"", holder))
         self.propose(body, checked_identity(request.client_id, request.request_id))
 
@@ -106,7 +106,7 @@ class RevokeLeaseCall(ForWriters, LongWriteCall, method="revokeLease"):
 
     def prepare(self, request: Request) -> Steps[None]:
         """Judge and hand to routing."""
-        edge, rights = self.connection.edge, self.connection.rights
+        edge, rights = self.connection.edge, self.connection.caller.rights
         check_cluster_version(edge.state.cluster_version, EXTENDED_OPERATIONS, "a lease")
         lease_id = checked_lease(request.lease_id)
         if rights is not None and (refusal := (yield from forbidden_end(lease_id, rights, edge))) is not None:

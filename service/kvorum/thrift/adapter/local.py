@@ -133,9 +133,9 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         status["has_spare_room"] = edge.spare_room.is_offered
         if request.gives_way:
             edge.spare_room.add(self.connection)
-        self.connection.flow.backs_off |= bool(request.backs_off)
+        self.connection.pipeline.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
-            status = {**status, "overview": edge.overview(self.connection.rights)}
+            status = {**status, "overview": edge.overview(self.connection.caller.rights)}
         self.answer(**{"server_version": __version__, "cluster_version": edge.state.cluster_version, **status})
 
 

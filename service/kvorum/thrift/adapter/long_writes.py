@@ -34,7 +34,7 @@ class LongWriteCall(WriteCall):
         if next(self._steps, _DONE) is not _DONE:
             self.used_s = 0.0
             # Writes after this one on its connection must not be proposed before it.
-            self.connection.hold_back()
+            self.connection.pipeline.hold_back()
             self.connection.edge.scheduler.add(self)
 
     def proceed(self) -> None:

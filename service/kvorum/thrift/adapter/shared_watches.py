@@ -76,7 +76,7 @@ class SharedWatches:
             asked.fail(refusal)
             return
         asked.reply = b""
-        asked.connection.running -= 1
+        asked.connection.pipeline.running -= 1
         self.calls[call.watch_id] = call
         call.read_now()
 
@@ -151,7 +151,7 @@ class _SharedCall(WatchCall):
         self._group = group
         self._gathered_steps = 0
         self.used_s = len(group.calls) * 1e-6  # so a flood of calls stands in the scheduler's queues for long work
-        self._rights = asked.connection.rights
+        self._rights = asked.connection.caller.rights
         self.line: _Line | None = None
 
     def read(self) -> None:
@@ -160,7 +160,7 @@ class _SharedCall(WatchCall):
 
     def check(self) -> None:
         """Fail unless the client may still read all its ranges."""
-        rights = self.connection.rights
+        rights = self.connection.caller.rights
         if rights is not None and any(rights.range(Right.READ, *each) for each in self.wanted):
             self.fail(RIGHTS_CHANGED)
 
@@ -199,7 +199,7 @@ class _SharedCall(WatchCall):
 
     def finish(self, reply: bytes) -> None:
         """Answer with success."""
-        if self.connection.rights is not self._rights:
+        if self.connection.caller.rights is not self._rights:
             self.check()  # Safety: `SharedWatches.check` may not have come to this call yet.
         if self.reply is None:
             self.method.ok += 1

@@ -108,7 +108,7 @@ class Progress:
 
 class Scanner:
     """
-    One walk over one message; `reset` before the next.
+    One walk over one message.
 
     Positions are relative to the start of the message, so the bytes may move between calls as long as none is lost.
     After DONE: ``name``, ``seqid``, ``body`` (where the argument struct begins), ``end``; ``cuts`` are the byte ranges
@@ -146,10 +146,6 @@ class Scanner:
     def __init__(self, bytes_max: int, rules_by_name: dict[bytes, ListRules]) -> None:
         self._bytes_max = bytes_max
         self._rules_by_name = rules_by_name
-        self.reset()
-
-    def reset(self) -> None:
-        """Forget the message walked last."""
         self._need = 1
         self._position = 0
         self._stack: list[tuple[int, int]] = []

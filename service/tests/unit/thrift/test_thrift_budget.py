@@ -187,7 +187,7 @@ async def test_large_ranges_are_made_a_few_at_a_time(edge, wire, request) -> Non
         line.send(wire.message("getRange"))
     most = 0
     while not all(line.transport.sent for line in lines):
-        most = max(most, sum(call.reserved > 0 for line in lines for call in line.connection._calls))
+        most = max(most, sum(call.reserved > 0 for line in lines for call in line.connection.pipeline.calls))
         edge.fire()
         await asyncio.sleep(0)
 

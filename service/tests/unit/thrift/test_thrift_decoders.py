@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from kvorum.core.errors import LocalError
 from kvorum.thrift import routes
 from kvorum.thrift.protocol import codec, replies
-from kvorum.thrift.protocol.fast import FAST_DECODERS, request_reader
+from kvorum.thrift.protocol.fast import request_reader
 from kvorum.thrift.protocol.scanner import LIST, STRUCT, MalformedError, Progress, Scanner
 from kvorum_idl.methods import METHODS
 
@@ -51,15 +51,11 @@ def general(method: str, data: bytes):
     return scanner.end, scanner.seqid, tuple(request) if method in ("get", "setKey") else request
 
 
-def agreed(method: str, data: bytes) -> int:
-    """How many of the generated decoders take the bytes; each must give what the general one gives."""
+def agreed(method: str, data: bytes) -> bool:
+    """Whether the generated decoder takes the bytes; it must give what the general one gives."""
     fields = request_reader(method)(data, 0, 2)
-    hot = FAST_DECODERS[method](data, 0) if method in FAST_DECODERS else None
-    if fields or hot:
-        expected = general(method, data)
-        assert fields is None or repr(fields) == repr(expected)
-        assert hot is None or hot == expected
-    return bool(fields) + bool(hot)
+    assert fields is None or repr(fields) == repr(general(method, data))
+    return fields is not None
 
 
 @pytest.mark.slow
@@ -71,9 +67,9 @@ def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(w
     """A usual call is taken, also among others; cut short or with a byte changed it is read the same, or left alone."""
     request = vars(data.draw(values(STRUCT, codec.ARGUMENTS[method].thrift_spec[1][2])))
     whole = wire.message(method, seqid, **request)
-    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges") or request.get("keys") or ()) < 2)
 
-    assert agreed(method, whole) == agreed(method, whole + whole) == decoders
+    assert agreed(method, whole)
+    assert agreed(method, whole + whole)
     assert request_reader(method)(b"junk" + whole, 4, 2)[1:] == request_reader(method)(whole, 0, 2)[1:]
     for at in range(len(whole)):
         assert not agreed(method, whole[:at])

@@ -18,10 +18,11 @@ from thriftpy2.transport import TBufferedTransport, TSocket
 from thriftpy2.transport.framed import TFramedTransport
 
 import kvorum_idl
-from kvorum.thrift.connection import UNREAD_BYTES_MAX, Connection
+from kvorum.thrift._connection.stream import UNSENT_BYTES_MAX
+from kvorum.thrift.connection import Connection
 from kvorum.thrift.protocol.compact import STARVED, Feed, to_binary, to_compact
 from kvorum.thrift.protocol.scanner import MalformedError
-from tests.unit.thrift.conftest import EdgeUnderTest, RecordingTransport, message
+from tests.unit.thrift.conftest import EdgeUnderTest, RecordingTransport, message, raw_message
 
 if TYPE_CHECKING:
     import random
@@ -120,6 +121,28 @@ async def test_clients_of_every_dialect_get_the_same(port: int, transport: Any, 
     await asyncio.to_thread(talk)
 
 
+@pytest.mark.parametrize("is_compact", [False, True])
+async def test_a_range_beyond_a_page_takes_one_frame(make_edge, is_compact):
+    """Such a reply is written ahead of its place, and that place must add nothing."""
+    edge = make_edge(response_bytes_max=100)
+    for number in range(3):
+        edge.routing.apply(b"\x01\x00\x00\x00\x00\x01%d" % number + bytes(45))
+
+    def framed(data):
+        data = compacted(data) if is_compact else data
+        return struct.pack(">i", len(data)) + data
+
+    plain, other = edge.line(), edge.line()
+    for request in (raw_message("getRange", b"\x0c\x00\x01\x00\x00"), message("get", key=b"0")):
+        plain.transport.sent = other.transport.sent = b""
+        plain.send(request)
+        other.send(framed(request))
+        for _ in range(50):
+            await asyncio.sleep(0)
+
+        assert other.transport.sent == framed(plain.transport.sent)
+
+
 @pytest.mark.parametrize(
     "start",
     [
@@ -146,7 +169,7 @@ class UnreadTransport(RecordingTransport):
     def write(self, data: bytes) -> None:
         super().write(data)
         before, self.unread = self.unread, self.unread + len(data)
-        if before <= UNREAD_BYTES_MAX < self.unread:
+        if before <= UNSENT_BYTES_MAX < self.unread:
             self.protocol.pause_writing()
 
 

@@ -7,7 +7,7 @@ from itertools import pairwise
 import pytest
 
 from kvorum.core.errors import ErrorCode
-from kvorum.thrift.protocol.fast import FAST_DECODERS
+from kvorum.thrift.protocol.fast import request_reader
 
 KEY, VALUE, STAMP = b"k", b"v", b"." * 10
 PAIR = {"client_id": b"c" * 16, "request_id": 7}
@@ -91,7 +91,7 @@ def test_identity_of_sixteen_bytes_is_decoded_fast(wire, method, more) -> None:
     """What kvorum's own client sends never falls to the general decoder."""
     data = wire.message(method, 3, **WRITES[method], **more, **PAIR)
 
-    found = FAST_DECODERS[method](data, 0)
+    found = request_reader(method)(data, 0)
 
     assert found is not None
     assert (PAIR["client_id"], PAIR["request_id"]) in pairwise(found[2])

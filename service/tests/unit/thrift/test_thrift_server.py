@@ -214,7 +214,7 @@ def test_server_listens_in_both_families_with_the_right_socket_options(running, 
         line.sendall(wire.message("ping", message=b"x"))
         assert b"x" == receive(line, wire, 1)[0].response.message
         (connection,) = list(node.server._connections)
-        accepted = connection._transport.get_extra_info("socket")
+        accepted = connection.stream.transport.get_extra_info("socket")
         assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
         assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
     until(lambda: node.server.connection_count == 0)

@@ -22,13 +22,6 @@ from tests.support.garbage import collect_garbage
 ELSEWHERE = Refusal(ErrorCode.UNAVAILABLE, "use another node")
 
 
-class NoRights:
-    is_stranger = False
-
-    def range(self, *_):
-        return ELSEWHERE
-
-
 def put(edge, *keys, value=b"v"):
     sets = tuple(Mutation(MutationKind.SET, b"", key, value) for key in keys)
     return edge.routing.apply(encode_operation(AtomicCommit(0, sets)))[0]
@@ -117,8 +110,8 @@ async def test_memory_is_limited_and_comes_back_when_the_client_leaves(edge, lin
 
 
 def take_rights(line):
-    line.connection.rights = NoRights()
-    line.connection._refuse_undone()
+    line.connection.edge.access.load({}, closed=True)
+    line.connection.refresh_rights()
 
 
 ENDS = {

@@ -94,7 +94,7 @@ def test_one_port_speaks_plain_and_tls(serve, authority: trustme.CA) -> None:
             assert (await secure.call(set_key(b"k", value))).ok
             assert (await plain.call(get(b"k"))).value == value
             assert (await secure.call(get(b"k"))).value == value
-            assert [connection.secured is not None for connection in server._connections] == [False, True]
+            assert [connection.stream.secured is not None for connection in server._connections] == [False, True]
 
     serve(story)
 
@@ -154,7 +154,7 @@ def test_a_connection_knows_the_names_in_the_clients_certificate(serve, authorit
         ):
             assert (await named.call(ping(b"1"))).fields[1] == b"1"
             assert (await unnamed.call(ping(b"2"))).fields[1] == b"2"
-            found = [connection.secured.certificate for connection in server._connections]
+            found = [connection.stream.secured.certificate for connection in server._connections]
             assert found == [Certificate("app", (("DNS", "app.example"),)), None]
             with pytest.raises((OSError, ConnectionLost)):
                 async with await Connection.open(endpoint, stranger) as refused:
@@ -209,8 +209,8 @@ def test_strange_names_in_a_clients_certificate_harm_nobody(serve, authority: tr
         async with await Connection.open(endpoint, odd_certificate(authority, FOLDER, tmp_path)) as odd:
             assert (await odd.call(ping(b"2"))).fields[1] == b"2"
             (connection,) = server._connections
-            assert connection.secured.certificate == Certificate("odd", (("DNS", "app.odd"),))
-            assert connection.secured.certificate.covers("app.odd")
+            assert connection.stream.secured.certificate == Certificate("odd", (("DNS", "app.odd"),))
+            assert connection.stream.secured.certificate.covers("app.odd")
         collect_garbage()
         await asyncio.sleep(0)
         assert defects == []
@@ -276,9 +276,9 @@ def test_replies_that_a_tls_client_does_not_take_are_counted(serve, authority: t
             lazy.writer.transport.pause_reading()
             replies = [lazy.submit(get(b"k")) for _ in range(40)]
             _, connection = server._connections
-            await eventually(lambda: connection._choked and server.edge.backlog.budget.used)
+            await eventually(lambda: connection.stream.is_blocked and server.edge.backlog.budget.used)
             await asyncio.sleep(0.2)  # for a node that would read on
-            assert connection._choked
+            assert connection.stream.is_blocked
             assert 1 << 15 < server.edge.backlog.budget.used < 4 << 20
             assert (await good.call(ping(b"2"))).fields[1] == b"2"
             lazy.writer.transport.resume_reading()
@@ -324,7 +324,7 @@ def test_openings_without_end_cost_nobody_else(serve, authority: trustme.CA) -> 
 def test_the_oldest_of_too_many_strangers_is_closed(serve, authority: trustme.CA, monkeypatch) -> None:
     """Whoever has got rights since it came stays."""
     monkeypatch.setattr("kvorum.thrift.server.TLS_STRANGERS_MAX", 2)
-    monkeypatch.setattr("kvorum.thrift.connection.Connection.is_stranger", property(lambda it: not it.proofs))
+    monkeypatch.setattr("kvorum.thrift._connection.caller.Caller.is_stranger", property(lambda it: not it.proofs))
 
     async def story(server, endpoint: str) -> None:
         async with contextlib.AsyncExitStack() as stack:

@@ -8,7 +8,6 @@ import weakref
 import pytest
 
 from kvorum.core.errors import ErrorCode
-from kvorum.thrift import connection
 from tests.process.old_client import OldClient, get_range, keys, snapshot_get_range
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import encode
@@ -24,7 +23,7 @@ def key(number: int) -> bytes:
 @pytest.fixture
 async def full(edge, monkeypatch):
     """A listening edge with 66 MiB in 66 pairs."""
-    monkeypatch.setattr(connection, "LARGE_REPLY_S", PATIENCE_S)
+    monkeypatch.setattr("kvorum.thrift._connection.memory.LARGE_REPLY_S", PATIENCE_S)
     for number in range(66):
         edge.routing.apply(b"\x01\x00\x00\x00\x00\x03" + key(number) + b"v" * MIB)
     edge.server.edge.later = asyncio.get_running_loop().call_later  # clients on real sockets wait in real time
@@ -123,7 +122,7 @@ async def test_client_that_sends_any_appended_field_gets_a_page(make_edge, wire,
 @pytest.mark.slow
 async def test_client_that_does_not_take_its_large_reply_is_cut_off(full, monkeypatch) -> None:
     """Others wait for that memory."""
-    monkeypatch.setattr(connection, "LARGE_REPLY_S", 0.1)
+    monkeypatch.setattr("kvorum.thrift._connection.memory.LARGE_REPLY_S", 0.1)
     memory = full.server.edge.large_replies
     async with await OldClient.open(full.server.port) as client:
         client.writer.write(encode(get_range(b"", key(60)), 0))
