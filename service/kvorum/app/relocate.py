@@ -9,18 +9,19 @@ relocated copy and its original refuse each other, and so do directories that we
 from __future__ import annotations
 
 import hashlib
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from kvorum.app.directory import removed
 from kvorum.app.node import first_configuration
+from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.core.cluster import Configuration
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind
-from kvorum.core.errors import OutOfSpaceError, StartupError
+from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Base
-from kvorum.restore._inspection import inspect_log
+from kvorum.restore._inspection import inspect_directory, inspect_log
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -70,6 +71,7 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         if not moving:
             return Relocated(directory.cluster_id, changed=False)
         check(moving)
+        _tidy_if_whole(directory)
         log = SegmentedLog.open(
             directory.log_path,
             run_on_loop=lambda _: None,
@@ -85,6 +87,14 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         cluster_id = kept + hashlib.sha256(kept + listed).digest()[:8]
         directory.replace_log(lambda path: _copy(log, path, settings), cluster_id)
         return Relocated(cluster_id, changed=True)
+
+
+def _tidy_if_whole(directory: DataDirectory) -> None:
+    """The new log may need the space of leftovers. Beside a flawed store they stay: one may be the only whole store."""
+    with suppress(StartupError, StorageFailedError):
+        contents = inspect_directory(directory)
+        check_log_fits(contents.log, contents.applied_index, has_cluster=True)
+        directory.tidy()
 
 
 def _members(directory: DataDirectory, log: RecoveredLog, settings: Settings) -> Configuration:

@@ -57,6 +57,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
         if directory.cluster_id is not None and not directory.joining:
             # A store that is ahead of the log is mended below. One that is behind its beginning cannot be.
             check_log_fits(found, min(applied, found.last_index), has_cluster=True)
+        directory.tidy()
         log = opened(directory.installed, recovery)
         if applied > log.recovered.last_index and directory.cluster_id and log.recovered.configurations:
             # The store has applied what was cut, so the log continues after the store's last entry.

@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from kvorum.core.errors import REBUILD, KvorumError, StartupError, StorageFailedError
+from kvorum.core.errors import REBUILD, KvorumError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.statemachine.executor import applied_index_in
 from kvorum.storage.engines import open_engine
 from kvorum.storage.pin import explained
@@ -48,7 +48,11 @@ def inspect_directory(directory: DataDirectory, *, drop_last_group: bool = False
         StorageFailedError: The store or the log is damaged, or another process uses the store.
     """
     # Safety: the store first. Its lock proves that no node writes the log, even if somebody has deleted kvorum.lock.
-    applied_index = _applied_index(directory)
+    try:
+        applied_index = _applied_index(directory)
+    except OutOfSpaceError:  # rocksdict writes a file even for a reader, and an interrupted install may fill the disk
+        directory.tidy()
+        applied_index = _applied_index(directory)
     log, recovery = inspect_log(directory, drop_last_group=drop_last_group)
     if applied_index is None and log.base_index:
         raise _missing(directory.missing_store_file())

@@ -14,6 +14,7 @@ import pytest
 
 import kvorum
 from kvorum.app.node import Node
+from kvorum.app.relocate import relocate
 from kvorum.app.repair import drop_last_group
 from kvorum.app.space import open_node
 from kvorum.config.load import Flags, load_settings
@@ -31,6 +32,7 @@ from kvorum.storage.engines import open_engine
 from kvorum.testing.ports import find_free_ports
 from tests.support.fork_server import spawn
 from tests.support.tools import as_params
+from tests.support.volumes import fill, small_volume
 from tests.unit.storage.log_under_test import LogUnderTest, entry
 
 APPLIED, WRITTEN = 30, 50
@@ -109,6 +111,12 @@ def save(path, _engine):
 
 def repair(path, _engine):
     drop_last_group(path)
+
+
+def move(path, _engine):
+    environment = {"KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS": "x:9090,y:9090", "KVORUM_WAL__SEGMENT_BYTES": "1048576"}
+    settings, _ = load_settings(config_file=None, environment=environment, flags=Flags(db_path=path, node_id=0))
+    assert relocate(settings, lambda _: None).changed
 
 
 @pytest.mark.slow
@@ -204,3 +212,25 @@ def test_store_that_another_process_uses_stays_unchanged(tmp_path):
             with pytest.raises(StorageFailedError, match="another process uses it"):
                 use(tmp_path, DEFAULT)
     assert files_of(tmp_path) == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("use", [start, save, repair, move])
+@pytest.mark.parametrize("emptied", [False, True])
+def test_leftovers_that_fill_the_volume_are_deleted(tmp_path, use, emptied):
+    """An install has filled the volume. An earlier start on the full volume may have emptied rocksdict's own file."""
+    with small_volume(tmp_path / "volume", 64 * 2**20) as volume:
+        path = make_directory(volume / "node_0")
+        if emptied:
+            empty(path / "state.1/rocksdict-config.json")
+        fill(path / "state.2")
+        use(path, DEFAULT)
+        assert not (path / "state.2").exists()
+
+
+def test_relocation_keeps_a_store_that_nothing_names(tmp_path):
+    """Without store.json, the only whole store looks like a leftover."""
+    before = files_of(make_directory(tmp_path) / "state.1")
+    (tmp_path / "store.json").unlink()
+    move(tmp_path, DEFAULT)
+    assert files_of(tmp_path / "state.1") == before
