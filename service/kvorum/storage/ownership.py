@@ -8,6 +8,7 @@ user cannot, and shares them as the owner has shared the lock file, which is wha
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import stat
 import threading
@@ -19,6 +20,8 @@ if TYPE_CHECKING:
 LOCK: Final = "kvorum.lock"
 LOOK_S: Final = 0.25
 """How often new files are handed over while the directory is open, for the process may be killed."""
+_CANNOT_SYNC: Final = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP})
+"""This user may not read the directory, or its file system syncs no directories."""
 
 
 def owner_of(path: Path) -> os.stat_result:
@@ -44,7 +47,11 @@ def make_directories(path: Path) -> None:
     for each in reversed(missing):
         each.mkdir(exist_ok=True)
         hand_over_to_parent(each)
-        sync_directory(each.parent)
+        try:
+            sync_directory(each.parent)
+        except OSError as error:
+            if error.errno not in _CANNOT_SYNC:
+                raise
 
 
 def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = None) -> None:

@@ -146,3 +146,19 @@ def test_each_new_directory_is_synced_in_its_parent(tmp_path, monkeypatch):
     monkeypatch.setattr(ownership, "sync_directory", lambda path: synced.extend(path.iterdir()))
     ownership.make_directories(tmp_path / "a/b/c")
     assert synced == [tmp_path / "a", tmp_path / "a/b", tmp_path / "a/b/c"]
+
+
+@pytest.mark.parametrize("number", [errno.EACCES, errno.EINVAL, errno.EIO])
+def test_only_a_failing_disk_stops_the_making_of_directories(tmp_path, monkeypatch, number):
+    """A parent may have the mode 733, and the file system of --log-dir may sync no directories."""
+
+    def fail(_path):
+        raise OSError(number, os.strerror(number))
+
+    monkeypatch.setattr(ownership, "sync_directory", fail)
+    if number == errno.EIO:
+        with pytest.raises(OSError, match="Input/output error"):
+            ownership.make_directories(tmp_path / "a/b")
+    else:
+        ownership.make_directories(tmp_path / "a/b")
+        assert (tmp_path / "a/b").is_dir()
