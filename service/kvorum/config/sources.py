@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
     from kvorum.config.settings import Section
 
+_MUST_BE_TABLES: Final = SECTIONS.keys() - TUNING_SECTIONS - {"scan"}
+"""Releases up to 0.9.0 start with a stray key named scan."""
 _PREFIX: Final = "KVORUM_"
 _SEPARATOR: Final = "__"
 _LINE: Final = re.compile(r"at line (\d+)")
@@ -86,7 +88,7 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
             keys = ", ".join(table) if isinstance(table, dict) else ""
             warnings.append(f"{path}: [{section}] is ignored, the storage engine has no such knobs: {keys}")
             _search(path, (section,), table, mistyped)
-        elif not isinstance(table, dict) and section in SECTIONS.keys() - TUNING_SECTIONS:
+        elif not isinstance(table, dict) and section in _MUST_BE_TABLES:
             msg = f"{path}: {section} = {_shown(table)} is not allowed; it must be a table that begins with [{section}]"
             raise StartupError(msg)
         elif not isinstance(table, dict):

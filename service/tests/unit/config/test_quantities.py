@@ -85,6 +85,7 @@ def test_value_is_converted_to_the_unit_of_its_key(load):
         ("[cache]\npolicy = 1", "unknown key policy in [cache]"),
         ('[rocksdb]\nblock_cache_size_mb = "4Gi"', "the default stays"),
         ("cache = 5", "outside of every section"),
+        ("scan = true", "outside of every section"),
     ],
 )
 def test_likely_mistake_gets_one_warning(load, content, warning):
