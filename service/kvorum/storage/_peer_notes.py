@@ -33,6 +33,7 @@ class PeerNotesFile:
 
     def __init__(self, directory: DataDirectory, logger: structlog.typing.FilteringBoundLogger) -> None:
         self._directory = directory
+        self._file = directory.path / _FILE
         self._logger = logger
         self._writer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="kvorum-peer-notes")
         self._last_write: Future[None] | None = None
@@ -71,7 +72,7 @@ class PeerNotesFile:
     def _store(self, document: object) -> None:
         try:
             path = self._path()
-            _replace(path, path.with_name(_DRAFT), document)
+            _replace(path, path.with_name(_DRAFT), document, indent=None)  # only unindented JSON is encoded in C
         except (OSError, KvorumError) as error:
             if not self._is_failing:
                 self._logger.warning("the notes on the peers cannot be written", file=_FILE, error=str(error))
@@ -83,7 +84,7 @@ class PeerNotesFile:
         return (self._directory.cluster_id or b"").hex()
 
     def _path(self) -> Path:
-        return self._directory.pin.route(self._directory.path / _FILE)
+        return self._directory.pin.route(self._file)
 
 
 def _checksum(notes: Sequence[PeerNote]) -> int:

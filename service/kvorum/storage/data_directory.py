@@ -646,10 +646,10 @@ def _write_identity(
     _replace(path / _IDENTITY, path / _IDENTITY_DRAFT, identity)
 
 
-def _replace(target: Path, draft: Path, document: object) -> None:
+def _replace(target: Path, draft: Path, document: object, indent: int | None = 2) -> None:
     draft.unlink(missing_ok=True)  # it may be another user's, or a link
     with draft.open("x", encoding="ascii") as file:
-        file.write(json.dumps(document, indent=2) + "\n")
+        file.write(json.dumps(document, indent=indent) + "\n")
         file.flush()
         os.fsync(file.fileno())
     hand_over(draft, owner_of(target.parent))
