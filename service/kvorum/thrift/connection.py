@@ -7,8 +7,11 @@ One client connection. `Connection` passes the events of its socket to its parts
 
 Bytes come in by one of two ways:
 
-1. The lone way, `_take_lone_call`: the bytes are exactly one small request, and the connection has no other call.
-2. The general way, `_take_bytes`: everything else. A connection parses one batch in a turn, and then lets others go.
+1. The lone way, `_take_lone_call`: the bytes are exactly one small request, and the connection has nothing else to do.
+2. The general way, `_take_bytes`: everything else, and a connection's first bytes.
+
+The general way parses one batch of requests in a *turn*, which is one step of a scheduler. New bytes get their turn
+from `edge.parsing`. What that batch leaves is long work, and gets its turns from `edge.scheduler`, as ranges do.
 
 Either way writes the replies that are at hand. A call that is decided later calls `wake`, and the server then calls
 `flush`. While the pipeline is full or the client takes no replies, the connection does not read: that is back-pressure.
@@ -104,8 +107,8 @@ class Connection(asyncio.Protocol):
         "caller",
         "closed",
         "edge",
+        "flush_pending",
         "half_closed",
-        "marked",
         "pipeline",
         "received",
         "retries",
@@ -135,7 +138,7 @@ class Connection(asyncio.Protocol):
         """The time of this connection's latest turns in a row. The scheduler counts it."""
         self._awaits_intake = False
         """The intake of large messages will call `read_on`."""
-        self.marked = False
+        self.flush_pending = False
         """A flush is coming or running, so a decided call need not ask for one."""
         self.half_closed = False
         """The client sends no further request: it has ended its side, or has sent bytes that are no message."""
@@ -179,7 +182,7 @@ class Connection(asyncio.Protocol):
             elapsed_s = self.edge.clock() - self.received
             self.edge.scheduler.reading_s += elapsed_s
             route.method.latency.observe(elapsed_s)
-        elif call.ready:
+        elif call.may_read:  # routing has called `serve` from within `begin`
             self.wake(call)
         return True
 
@@ -196,7 +199,7 @@ class Connection(asyncio.Protocol):
         elif parser.partial:
             self._continue_message(len(data))
         elif is_first or len(data) <= FEW_BYTES:
-            self._parse()
+            self._parse()  # a login, a probe or a renewal does not wait behind the load of others
         else:
             self._awaits_turn = True
             self.edge.parsing.begin(self)  # calls `proceed`: at once, unless the node is busy
@@ -214,13 +217,13 @@ class Connection(asyncio.Protocol):
             self.used_s = 0.0
 
     def _parse(self) -> None:
-        """Make a batch of calls, and write the replies that are at hand. `_resume` sees to the remaining bytes."""
+        """Make a batch of calls, and write the replies that are at hand. `_resume_input` sees to the remaining bytes."""
         began = self.edge.clock()
-        self.marked = True
+        self.flush_pending = True
         try:
             self._add_calls()
         except MalformedError as malformed:
-            self._write_replies([], self.edge.clock())  # the requests before the bad bytes still count
+            self._reply_and_start_waiting([], self.edge.clock())  # for the requests before the bad bytes
             self._reject(malformed.reason, self._parser.size)
             return
         self._parser.free_parsed()
@@ -280,21 +283,21 @@ class Connection(asyncio.Protocol):
     def read_on(self) -> None:
         """Read more of a large message; see `intake.Reader`."""
         self._awaits_intake = False
-        self._resume()
+        self._resume_input()
 
     # --- replies ------------------------------------------------------------------------------------------------------
 
     def wake(self, call: Call) -> None:
         """Ask the server for a flush if this call, which was decided or may read now, is the oldest one."""
-        if not self.marked and self.pipeline.calls[0] is call:
-            self.marked = True
+        if not self.flush_pending and self.pipeline.calls[0] is call:
+            self.flush_pending = True
             self._server.mark(self)
 
-    def go_on(self) -> None:
+    def end_hold_back(self) -> None:
         """End `Pipeline.hold_back`, and ask the server for a flush, which starts the waiting calls."""
-        self.pipeline.go_on()
-        if self.pipeline.waiting and not self.marked:
-            self.marked = True
+        self.pipeline.end_hold_back()
+        if self.pipeline.waiting and not self.flush_pending:
+            self.flush_pending = True
             self._server.mark(self)
 
     def flush(self, now: float, unsent: Unsent | None = None) -> None:
@@ -309,21 +312,21 @@ class Connection(asyncio.Protocol):
         stream = self.stream
         if stream.transport is None:
             return
-        self.marked = True
+        self.flush_pending = True
         replies, size = self.pipeline.take_replies(now)
         has_more_to_do = self.pipeline.calls or self._memory.held or stream.is_paused or self.half_closed
         if unsent is not None and 0 < size <= HEAVY_BYTES and not has_more_to_do:
             unsent.append((stream.transport, b"".join(replies)))
-            self.marked = False
+            self.flush_pending = False
             return
-        self._write_replies(replies, now)
+        self._reply_and_start_waiting(replies, now)
         self._charge_memory()
         if stream.is_draining:
             self._close_if_done()
         else:
-            self._resume()
+            self._resume_input()
 
-    def _write_replies(self, replies: list[bytes], now: float) -> None:
+    def _reply_and_start_waiting(self, replies: list[bytes], now: float) -> None:
         """Write this batch, and all further replies that are due. Between the batches, start the waiting calls."""
         pipeline = self.pipeline
         while True:
@@ -335,7 +338,7 @@ class Connection(asyncio.Protocol):
             replies, _ = pipeline.take_replies(now)
             if not replies:
                 break
-        self.marked = False
+        self.flush_pending = False
 
     def write_large(self, parts: list[bytes], size: int) -> None:
         """Write the oldest call's reply in parts. Its memory is given back once the client has taken it."""
@@ -381,7 +384,7 @@ class Connection(asyncio.Protocol):
             self._memory.reading_paused()
             self.stream.pause_reading()
 
-    def _resume(self) -> None:
+    def _resume_input(self) -> None:
         """Go on with the input: first with the unparsed bytes, and only then with the socket."""
         stream = self.stream
         if stream.is_blocked or stream.is_draining or self.closed or self._awaits_turn:
@@ -389,7 +392,7 @@ class Connection(asyncio.Protocol):
         if self._parser.is_ready:
             if self.pipeline.has_room(_RESUME_BELOW_CALLS):
                 self._awaits_turn = True
-                self.edge.scheduler.add(self)  # more than one batch is long work, like a range
+                self.edge.scheduler.add(self)
         elif self.half_closed:
             self._end_input()
         elif stream.is_paused and not self._awaits_intake:
@@ -483,7 +486,7 @@ class Connection(asyncio.Protocol):
 
     def give_up(self) -> asyncio.Transport | None:
         """End this connection, but leave its transport as it is, for another protocol."""
-        self.closed = self.marked = True
+        self.closed = self.flush_pending = True
         return self.stream.detach()
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - a reset is a way to leave

@@ -164,15 +164,15 @@ class TranslatedConnection(Connection):
         elif self._ended_early:
             super().eof_received()
         else:
-            self._resume()
+            self._resume_input()
 
     def _unparsed_bytes(self) -> int:
         """Also of those that wait for their translation."""
         return super()._unparsed_bytes() + self._feed.kept_bytes
 
-    def _resume(self) -> None:
+    def _resume_input(self) -> None:
         if not self._translating:
-            super()._resume()
+            super()._resume_input()
 
     def eof_received(self) -> bool:
         """Translate what has come before the end is looked at."""

@@ -37,7 +37,7 @@ NAME_AT: Final = 8
 """Where a message has its method's name, and the last byte of that name's length."""
 
 FEW_BYTES: Final = 512
-"""So few bytes are parsed at once, as every renewal and probe is. More bytes wait for a turn in `Edge.parsing`."""
+"""So few bytes are parsed at once, as every renewal and probe is. More may wait for a turn in `Edge.parsing`."""
 
 _QUICK_METHODS: Final = ("get", "cacheGet", "cacheWrite", "witness")
 _QUICK_BYTES_MAX: Final = 8 * 1024

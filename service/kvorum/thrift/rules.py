@@ -15,7 +15,7 @@ LATENCY_BUCKETS: Final = 18
 
 
 class Order:
-    """Which requests of one connection may be under way together; equal orders may."""
+    """The kinds of call on one connection: reads may run beside reads, and writes beside writes."""
 
     READ: Final = 0
     WRITE: Final = 1
@@ -39,6 +39,7 @@ class Method:
         self.name = name
         self.order = _ORDER.get(METHODS.get(name, CallKind.LOCAL), Order.READ)
         self.started = 0
+        """Calls received, including those that still wait in their pipeline."""
         self.ok = 0
         self.failed: dict[str, int] = {}
         self.latency = LatencyHistogram(SMALLEST_LATENCY_S, LATENCY_BUCKETS)

@@ -381,7 +381,7 @@ class ThriftServer:
             self.flush()
 
     def flush(self) -> None:
-        """Write what is decided, one write per connection."""
+        """Write what is decided, usually with one write per connection."""
         marked, self._marked = self._marked, []
         now = self.edge.clock()
         # Making many replies and then sending them all is faster than changing between Python and the kernel for each.

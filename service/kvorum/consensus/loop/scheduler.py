@@ -63,7 +63,7 @@ class Scheduler:
         self._spent_s = 0.0
         self._steps = 0
         self.reading_s = 0.0
-        """Time in jobs; the edge adds that of its other reads."""
+        """An upper bound on the time in reads of the store: that of all jobs, and what the edge adds."""
 
     def begin(self, job: Job) -> None:
         """Do the first step at once if this turn has time left and nobody waits, else as `add`."""

@@ -69,7 +69,7 @@ class Pipeline:
         """The sum of `Call.held`. It leaves out the running writes, whose memory admission and routing limit."""
 
     def has_room(self, calls_max: int) -> bool:
-        """Whether the pipeline may take one more call, of any size."""
+        """Whether the pipeline may take one more call. ``calls_max`` also scales the limit on unadmitted writes."""
         flow = self.flow
         if flow.waiting and not flow.backs_off:
             # A decided write stays in the flow for a moment, and no flush follows when it leaves.
@@ -138,27 +138,27 @@ class Pipeline:
         self.order = call.method.order
         self.running += 1
         call.begin()
-        call.queued = True
+        call.has_begun = True
 
     def hold_back(self) -> None:
-        """Start no further call until `go_on`. A long write needs this while it is checked in steps."""
+        """Start no further call until `end_hold_back`. A long write needs this while it is checked in steps."""
         self.order = Order.HELD
 
-    def go_on(self) -> None:
+    def end_hold_back(self) -> None:
         """Let writes start again after `hold_back`."""
         self.order = Order.WRITE
 
     # --- replies out --------------------------------------------------------------------------------------------------
 
     def take_replies(self, now: float) -> tuple[list[bytes], int]:
-        """Remove a batch of decided calls from the front. Return their replies, and the size of those."""
+        """Let the oldest calls read, and remove a batch of decided ones. Return their replies, and the size."""
         calls = self.calls
         replies: list[bytes] = []
         size = 0
         while calls and size < BATCH_BYTES and not self._stream.is_blocked:
             call = calls[0]
-            if call.ready and call.reply is None:
-                call.read_now()  # type: ignore[attr-defined]  # rule 3; only reads are ever ready
+            if call.may_read and call.reply is None:
+                call.read_now()  # type: ignore[attr-defined]  # rule 3; only reads come here
             reply = call.reply
             if reply is None:
                 break
@@ -192,7 +192,7 @@ class Pipeline:
         for call in self.waiting:
             call.drop()
         for call in self.calls:
-            if (call.ready or call.lasting) and call.reply is None:
+            if (call.may_read or call.lasting) and call.reply is None:
                 call.drop()
         self.waiting.clear()
         self.calls.clear()

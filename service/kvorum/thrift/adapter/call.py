@@ -48,14 +48,14 @@ if TYPE_CHECKING:
         closed: bool
         half_closed: bool
         """The client sends nothing more."""
-        marked: bool
+        flush_pending: bool
         """It will be flushed in this turn of the loop anyway."""
 
         def shared_watches(self) -> Any:
             """Its `shared_watches.SharedWatches`."""
             ...
 
-        def go_on(self) -> None:
+        def end_hold_back(self) -> None:
             """Start the calls that `Pipeline.hold_back` has kept waiting."""
             ...
 
@@ -93,10 +93,10 @@ class Call(ABC):
     __slots__ = (
         "connection",
         "deadline",
+        "has_begun",
         "held",
+        "may_read",
         "method",
-        "queued",
-        "ready",
         "received",
         "reply",
         "request",
@@ -104,7 +104,7 @@ class Call(ABC):
         "weight",
     )
     deadline: float
-    """When it must be answered, on the edge's clock; set by `start`."""
+    """When it must be answered, on the edge's clock; set by `Call.start`."""
     held: int
     """Bytes for which it counts in the memory that connections share; only set if it has a weight."""
     fault: ClassVar[str] = ""
@@ -125,9 +125,9 @@ class Call(ABC):
         self.request = request
         self.reply: bytes | None = None
         """Set when the call is decided. Empty if the call writes its reply by another way."""
-        self.queued = False
+        self.has_begun = False
         """`begin` has returned. From then on, the call must wake its connection when it is decided."""
-        self.ready = False
+        self.may_read = False
         """The call is a read that routing allows, and that waits for `read_now`."""
         self.weight = 0
         """The memory of the call and its request, in bytes; 0 for a lone call."""
@@ -187,7 +187,7 @@ class Call(ABC):
         self.method.ok += 1
         connection = self.connection
         connection.pipeline.running -= 1
-        if self.queued and not connection.marked:
+        if self.has_begun and not connection.flush_pending:
             connection.wake(self)
 
     def fail(self, refusal: Refusal) -> None:
@@ -199,7 +199,7 @@ class Call(ABC):
         method.failed[refusal.code] = method.failed.get(refusal.code, 0) + 1
         connection = self.connection
         connection.pipeline.running -= 1
-        if self.queued and not connection.marked:
+        if self.has_begun and not connection.flush_pending:
             connection.wake(self)
 
     def fail_with(self, problem: Exception) -> None:
@@ -289,21 +289,21 @@ class ReadCall(Call):
             self.permitted()
 
     def permitted(self) -> None:
-        """Reading is legal right now: read if it is this call's turn, else when it comes."""
-        if not self.queued and self.connection.pipeline.is_next(self):
+        """Reading is legal right now: the oldest call reads within `begin`, and any other call in a flush."""
+        if not self.has_begun and self.connection.pipeline.is_next(self):
             self.read()
         else:
-            self.ready = True
+            self.may_read = True
 
     def serve(self) -> None:
-        """Reading became legal."""
+        """Reading became legal later. The call reads in a flush, once it is the oldest one."""
         if self.reply is not None:
             return  # it was ended meanwhile, because the client's rights have changed
-        self.ready = True
+        self.may_read = True
         connection = self.connection
         if connection.closed:
             self.drop()
-        elif self.queued:
+        elif self.has_begun:
             connection.wake(self)
 
     def refused(self, refusal: Refusal) -> None:
@@ -311,8 +311,8 @@ class ReadCall(Call):
         self.fail(refusal)
 
     def read_now(self) -> None:
-        """Read, whatever happens."""
-        self.ready = False
+        """Read, and turn any exception into a failed reply."""
+        self.may_read = False
         try:
             self.read()
         except Exception as problem:  # noqa: BLE001 - as in `begin`

@@ -49,4 +49,4 @@ class LongWriteCall(WriteCall):
                 return
         except Exception as problem:  # noqa: BLE001 - as in `begin`
             self.fail_with(problem)
-        connection.go_on()
+        connection.end_hold_back()

@@ -34,7 +34,7 @@ class Routing(Protocol):
         ...
 
     def read(self, level: str, pending: PendingRead, received: float, deadline: float, marks: bytes = b"") -> bool:
-        """True: legal right now. False: ``pending`` is or was told."""
+        """True: legal right now. False: routing calls `serve` or `refused` of ``pending``, perhaps at once."""
         ...
 
     def read_at(self, version: int, pending: PendingRead, received: float, deadline: float) -> bool:

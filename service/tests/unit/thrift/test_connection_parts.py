@@ -78,7 +78,9 @@ async def test_a_lone_request_is_small_and_has_nothing_around_it(parser):
 
 def pipeline_with(edge, data, stream=None):
     pipeline = Pipeline(stream or Stream())
-    owner = SimpleNamespace(edge=edge.server.edge, pipeline=pipeline, caller=Caller(""), retries=Retries(), marked=True)
+    owner = SimpleNamespace(
+        edge=edge.server.edge, pipeline=pipeline, caller=Caller(""), retries=Retries(), flush_pending=True
+    )
     for route, seqid, request, size in parse(Parser(edge.server.routes), data):
         pipeline.add(route.call_type(owner, route.method, seqid, edge.now, request), size)
     return pipeline
