@@ -1,6 +1,7 @@
 """Users log in and out, and views take locks, while the store refuses other writes."""
 
 import os
+from contextlib import nullcontext
 from importlib import import_module
 
 import pytest
@@ -8,9 +9,11 @@ from django.test import override_settings
 
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
+from kvorum_client.backends._caches.durable import entries
 from kvorum_client.backends.connection import _databases
 from kvorum_client.backends.django import KvorumCache as DjangoCache
 from kvorum_client.backends.flask import KvorumCache
+from kvorum_client.backends.values import COMMIT_VALUES
 
 SETTINGS = "[quota]\nsoft_limit_bytes = 1\n[rocksdb]\nwrite_buffer_size_mb = 1"
 
@@ -76,3 +79,22 @@ def test_flask_keeps_sessions_and_drops_pages(full_url):
     assert cache.get_many("session:abc", "page") == [{"user": "ana"}, None]
     assert cache.set_many({"page": "text", "session:abc": {"user": "bo"}}) == ["session:abc"]
     assert cache.get_many("session:abc", "page") == [{"user": "bo"}, None]
+
+
+def test_without_a_reserve_only_a_write_of_sessions_alone_raises(full_url, monkeypatch):
+    """Compactions refill the reserve at any moment, so here the cache does not ask for the reserve."""
+    cache = KvorumCache(full_url, key_prefix="no reserve")
+    keys = ["session:mixed", "session:in a later commit", "session:counted", "session:alone"]
+    cache.set_many(dict.fromkeys(keys, 1))
+    assert cache.inc("session:counted") == cache.get("session:counted") == 2
+    monkeypatch.setattr(entries, "Reserved", nullcontext)
+    pages = {f"page{number}": 1 for number in range(COMMIT_VALUES)}
+
+    assert cache.set_many({"page": 2, "session:mixed": 2}) == []
+    assert cache.set_many(pages | {"session:in a later commit": 2}) == []
+    assert cache.inc("session:counted") == 3
+    with pytest.raises(kvorum.QuotaExceededError):
+        cache.set("session:alone", 2)
+
+    assert cache.get_many(*keys) == [None, None, None, 1]
+    assert cache.stats().dropped == len(pages) + 4

@@ -36,8 +36,17 @@ def _without_sessions(values: Mapping[Name, bytes]) -> dict[Name, bytes]:
     return {key: value for key, value in values.items() if not isinstance(key, SessionName)}
 
 
+async def _try_in_reserve(commit: Callable[[], Awaitable[bool]]) -> bool | None:
+    """Return what a commit of sessions returns; None if the store has no room, even in its reserve."""
+    try:
+        with Reserved("sessions"):
+            return await commit()
+    except (QuotaExceededError, TooLargeError):
+        return None
+
+
 class Entries:
-    """The values of one cache. Sessions are never evicted or dropped."""
+    """The values of one cache. Sessions are never evicted, and may use a full store's reserve."""
 
     def __init__(
         self, values: Values, scope: str, limits: tuple[float, float], strays: Strays | None, codec: Any
@@ -81,6 +90,10 @@ class Entries:
             await self.remove_many([*values])
             return set()
         evictable = _without_sessions(values)
+        if not evictable:
+            with Reserved("sessions"):
+                await self.values.set_many(values, until)
+            return set()
         dropped = {key for key, value in evictable.items() if not self._may_hold(key, value)}
         await self._drop([*dropped])
         for batch in _batches({key: value for key, value in values.items() if key not in dropped}):
@@ -93,9 +106,10 @@ class Entries:
         if evictable and await self._write(values, until):
             return set()
         sessions = {key: value for key, value in values.items() if key not in evictable}
-        with Reserved("sessions"):
-            await self.values.set_many(sessions, until)
-        return {*evictable}
+        if sessions and await _try_in_reserve(partial(self._commit, sessions, until, exists=None, also=None)):
+            return {*evictable}
+        await self._drop([*sessions])
+        return {*values}
 
     async def add(self, key: Name, value: bytes, until: float) -> bool:
         """Write a value if its key is missing; returns whether it did."""
@@ -157,6 +171,7 @@ class Entries:
         """Add to a number, and return the sum. A missing key gives None, or with ``until`` begins at 0."""
         total: Any = None
         new: Head | None = None
+        is_session = isinstance(key, SessionName)
 
         async def add_up(tr: AsyncTransaction, *, is_dropped: bool) -> bool:
             nonlocal total, new
@@ -174,19 +189,17 @@ class Entries:
             else:
                 new = Head(False, end, self._codec.dumps(total))
                 await self.values.replace(tr, key, old, new)
-                if not isinstance(key, SessionName):
+                if not is_session:
                     self._note(tr, key, new)
             return True
 
         run = self.values.db.run
-        if isinstance(key, SessionName):
-            with Reserved("sessions"):
-                return total if await run(partial(add_up, is_dropped=False)) else None
-        is_added = await self._try(lambda: run(partial(add_up, is_dropped=False)), _rewrite(key))
+        commit = partial(run, partial(add_up, is_dropped=False))
+        is_added = await (_try_in_reserve(commit) if is_session else self._try(commit, _rewrite(key)))
         if is_added is None:
             is_added = await run(partial(add_up, is_dropped=True))
             self.stats.dropped += is_added
-        elif is_added:
+        elif is_added and not is_session:
             await self._sweeper.pay_for(_rewrite(key, new))
         return total if is_added else None
 
