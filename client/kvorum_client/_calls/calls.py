@@ -692,6 +692,7 @@ class Caller:
                 connection.retire()
         pool.address.answered(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
         if is_plain_success(reply):
+            pool.address.has_served |= kind is not CallKind.LOCAL
             if connection.node_id != self.informants.latest and kind is not CallKind.LOCAL:
                 self.informants.switch_to(connection.node_id)
             return reply

@@ -77,6 +77,8 @@ class Address:
     """When a call or a greeting was answered last."""
     replies: int = 0
     """To the program's calls, since the core last counted them."""
+    has_served: bool = False
+    """Whether a call that needs a right has succeeded here."""
     latency_s: float = 0.0
     """Of the latest reads; 0 before the first, so that it is tried."""
     dismissed_at: float = -math.inf

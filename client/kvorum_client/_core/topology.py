@@ -223,11 +223,15 @@ class Topology:
         if address.given:
             self._limit_shuns(now)
             return False
-        if is_anonymous:  # no renewed credentials can change the answer
+        if is_anonymous and not self._is_served_directly():  # no renewed credentials can change the answer
             address.shunned_until = math.inf
         elif may_be_tunnels & {*self._usable(now)}:
             address.shun(now)
         return now < address.shunned_until
+
+    def _is_served_directly(self) -> bool:
+        """Whether the program has shown that it can work without a tunnel's login."""
+        return any(address.has_served and not address.given for address in self.addresses.values())
 
     def _limit_shuns(self, now: float) -> None:
         """A given address refuses the login too, so the other addresses may have been no worse."""

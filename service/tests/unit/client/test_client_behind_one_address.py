@@ -195,6 +195,25 @@ def test_login_that_every_address_refuses_fails_at_once(simulate):
     simulate(story)
 
 
+def test_program_with_public_rights_waits_for_no_tunnel(simulate):
+    """Its given address is gone, and the members' own addresses serve its reads."""
+
+    async def story(site):
+        everybody = Account(grants=(Grant(Right.READ),))
+        for server in site.servers:
+            server.edge.access.load({b"anonymous": everybody.encode()}, closed=True)
+        client = site.client()
+        await client.get(b"k")
+        site.is_down = True
+        site.sockets.reset("tunnel")
+        for _ in range(3):
+            await site.read(client, 1)
+            with pytest.raises(PermissionDeniedError):
+                await asyncio.wait_for(client.set(b"k", b"1"), 0.5)
+
+    simulate(story)
+
+
 def test_witnesses_give_way_to_later_clients(simulate):
     """The readers go on at their given address, and have witnesses again when there is room."""
 
