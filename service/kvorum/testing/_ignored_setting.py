@@ -29,7 +29,9 @@ _SECTIONS: Final = {
 
 _PYTEST_SECTION: Final = re.compile(r"(tool[.:])?pytest(\.ini_options)?|ini_options", re.IGNORECASE)
 _STEM: Final = "kvorum_test"
-_INDENTED_LINE: Final = re.compile(r"""\n\s*["']?kvorum(_|-)tests?["']?\s*(?P<sign>[=:])(?P<value>.*)""", re.IGNORECASE)
+_INDENTED_LINE: Final = re.compile(
+    r"""\n\s*["']?(?P<name>kvorum(_|-)tests?)["']?\s*(?P<sign>[=:])(?P<value>.*)""", re.IGNORECASE
+)
 
 
 class _Option(NamedTuple):
@@ -117,11 +119,13 @@ def _is_setting(option: _Option) -> bool:
 def _values_of_similar_lines(options: list[_Option]) -> Iterator[str]:
     """In pytest's own sections: of misspelt names, and of lines that are indented below another setting."""
     for option in filter(_is_of_pytest, options):
-        if _normalized(option.name).endswith((SETTING, _STEM)):
+        after_last_dot = _normalized(option.name).rpartition(".")[2]
+        if after_last_dot in {SETTING, _STEM}:
             yield option.value
         for line in _INDENTED_LINE.finditer(option.value):
             is_marker = option.name == "markers" and line["sign"] == ":"
-            if not is_marker:
+            is_variable = option.name == "env" and line["name"].isupper()
+            if not is_marker and not is_variable:
                 yield line["value"]
 
 
