@@ -12,6 +12,9 @@ found = {
     "health": results.ClusterHealth((node,), 1, 1, node, "healthy", 2),
 }
 if hasattr(kvorum, "Queue"):
+    from kvorum_client.database.url import parse
+
+    found["url"] = parse("kvorum://a:1/shop")
     with kvorum.connect("memory:?timeout=120") as db:
         with kvorum.Queue(db, "mail") as queue:
             queue.put("letter")

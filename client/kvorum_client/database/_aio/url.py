@@ -16,6 +16,7 @@ from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._connections.tls import Tls, absolute
 from kvorum_client._connections.tokens import BLANK, clean
 from kvorum_client.database._aio import url_doubts
+from kvorum_client.results import _reads_older_pickles
 from kvorum_idl._quantities import parse_seconds
 
 VARIABLE: Final = "KVORUM_URL"
@@ -39,6 +40,7 @@ OPTIONS: Final = (
 )
 
 
+@_reads_older_pickles
 @dataclass(frozen=True, slots=True)
 class Address:
     """A URL that was understood."""
