@@ -24,17 +24,29 @@ if TYPE_CHECKING:
     from typing import Protocol
 
     from kvorum.core.ports import PendingWrite
-    from kvorum.thrift._connection.caller import Caller
-    from kvorum.thrift._connection.pipeline import Pipeline
     from kvorum.thrift.heavy_clients import HeavyClients
+
+    class _Pipeline(Protocol):
+        flow: Flow
+        running: int
+
+    class _Caller(Protocol):
+        address: str
+        proofs: tuple[str, ...]
 
     class Writer(Protocol):
         """What this needs of a connection."""
 
-        pipeline: Pipeline
-        caller: Caller
         closed: bool
         half_closed: bool
+
+        @property
+        def pipeline(self) -> _Pipeline:
+            """The connection's calls."""
+
+        @property
+        def caller(self) -> _Caller:
+            """Who the client is."""
 
         def abort(self) -> None:
             """Close without answering."""

@@ -26,14 +26,13 @@ from typing import TYPE_CHECKING, Final, cast
 from kvorum.thrift._connection.caller import Caller
 from kvorum.thrift._connection.memory import Memory
 from kvorum.thrift._connection.parser import Parser
-from kvorum.thrift._connection.pipeline import Pipeline
+from kvorum.thrift._connection.pipeline import BATCH_BYTES, Pipeline
 from kvorum.thrift._connection.retries import Retries
 from kvorum.thrift._connection.stream import Stream
 from kvorum.thrift.adapter.shared_watches import RIGHTS_CHANGED, SharedWatches
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError
 from kvorum.thrift.routes import FEW_BYTES
-from kvorum.thrift.rules import Order
 
 if TYPE_CHECKING:
     from typing import Protocol
@@ -210,30 +209,32 @@ class Connection(asyncio.Protocol):
     def proceed(self) -> None:
         """Parse in this connection's turn; see `consensus.loop.scheduler.Job`."""
         self._awaits_turn = False
-        if self.closed or self.stream.is_draining:
+        if self.stream.is_draining:
             return
         self._parse()
         if not self._awaits_turn:
             self.used_s = 0.0
 
     def _parse(self) -> None:
-        """Make a batch of calls, and write the replies that are at hand. `_resume_input` sees to the remaining bytes."""
+        """Make a batch of calls, and write the replies that are at hand. `_resume_input` sees to the rest."""
         began = self.edge.clock()
+        replies: list[bytes] = []
         self.flush_pending = True
         try:
-            self._add_calls()
+            self._add_calls(replies)
         except MalformedError as malformed:
-            self._reply_and_start_waiting([], self.edge.clock())  # for the requests before the bad bytes
+            self._reply_and_start_waiting(replies, self.edge.clock())  # for the requests before the bad bytes
             self._reject(malformed.reason, self._parser.size)
             return
         self._parser.free_parsed()
         if self._parser.is_ready:
             self._pause()
-        self.flush(self.edge.clock())
-        if self.pipeline.order == Order.READ:
-            self.edge.scheduler.reading_s += self.edge.clock() - began  # the node's health tells a slow store by this
+        self._finish_flush(replies, self.edge.clock())
+        if not self.pipeline.calls and not self._parser.partial:
+            # Calls that are answered at once are reads. The node's health tells a slow store by their time.
+            self.edge.scheduler.reading_s += self.edge.clock() - began
 
-    def _add_calls(self) -> None:
+    def _add_calls(self, replies: list[bytes]) -> None:
         """Move requests from the parser to the pipeline, until the batch or the pipeline is full."""
         parser, pipeline = self._parser, self.pipeline
         if parser.partial and not self._complete_message():
@@ -246,7 +247,18 @@ class Connection(asyncio.Protocol):
                 self._begin_message()
                 return
             route, seqid, request, size = parsed
-            pipeline.add(route.call_type(self, route.method, seqid, self.received, request), size)
+            call = route.call_type(self, route.method, seqid, self.received, request)
+            pipeline.add(call, size)
+            if call.reply is not None:
+                self._gather_replies(replies)
+
+    def _gather_replies(self, replies: list[bytes]) -> None:
+        """Move the due replies to a batch, so that the next call is the oldest one and may read at once."""
+        due, _ = self.pipeline.take_replies(self.edge.clock())
+        replies.extend(due)
+        if sum(map(len, replies)) >= BATCH_BYTES:
+            self._write(replies)
+            replies.clear()
 
     # --- partial messages ---------------------------------------------------------------------------------------------
 
@@ -318,10 +330,13 @@ class Connection(asyncio.Protocol):
         if unsent is not None and 0 < size <= HEAVY_BYTES and not has_more_to_do:
             unsent.append((stream.transport, b"".join(replies)))
             self.flush_pending = False
-            return
+        else:
+            self._finish_flush(replies, now)
+
+    def _finish_flush(self, replies: list[bytes], now: float) -> None:
         self._reply_and_start_waiting(replies, now)
         self._charge_memory()
-        if stream.is_draining:
+        if self.stream.is_draining:
             self._close_if_done()
         else:
             self._resume_input()
@@ -387,10 +402,10 @@ class Connection(asyncio.Protocol):
     def _resume_input(self) -> None:
         """Go on with the input: first with the unparsed bytes, and only then with the socket."""
         stream = self.stream
-        if stream.is_blocked or stream.is_draining or self.closed or self._awaits_turn:
+        if stream.is_blocked or stream.is_draining or self._awaits_turn:
             return
         if self._parser.is_ready:
-            if self.pipeline.has_room(_RESUME_BELOW_CALLS):
+            if self._parser.partial or self.pipeline.has_room(_RESUME_BELOW_CALLS):
                 self._awaits_turn = True
                 self.edge.scheduler.add(self)
         elif self.half_closed:

@@ -144,7 +144,7 @@ class TranslatedConnection(Connection):
     def _read_on(self) -> None:
         """Translate until there are no more bytes, or others should have their turn."""
         self._translating = False
-        if self.closed or self.stream.is_draining:
+        if self.stream.is_draining:
             return
         try:
             state = next(self._steps)

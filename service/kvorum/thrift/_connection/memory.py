@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kvorum.thrift.adapter.edge import Edge
 
 UNCOUNTED_BYTES_MAX: Final = 8 * 1024
-"""Calls count only above this sum. So a connection that merely waits in a watch is never aborted for memory."""
+"""Calls count only above this sum. So a connection that merely waits in a small watch is not aborted for memory."""
 
 LARGE_REPLY_S: Final = 60.0
 """Time within which a client must take a large reply, whose memory others wait for: 9 Mbit/s for the largest."""
@@ -33,6 +33,7 @@ class Memory:
         "_backlog",
         "_caller",
         "_edge",
+        "_is_evicted",
         "_large_reply_bytes",
         "_large_reply_timer",
         "_parser",
@@ -51,6 +52,8 @@ class Memory:
         self.held_since = 0.0
         """The start of the *age* by which the backlog judges the held bytes."""
         self._paused_since = 0.0
+        self._is_evicted = False
+        """The bytes are about to be freed. To charge them again would evict other connections for nothing."""
         self._unsent_bytes = 0
         """The replies in a blocked stream, without the large ones. 0 while the stream is not blocked."""
         self._large_reply_bytes = 0
@@ -62,7 +65,7 @@ class Memory:
         held = unparsed_bytes + self._unsent_bytes
         if call_bytes > UNCOUNTED_BYTES_MAX:
             held += call_bytes
-        if held != self.held:
+        if held != self.held and not self._is_evicted:
             if not self.held:
                 self.held_since = received
             self._backlog.hold(self, held)
@@ -131,5 +134,7 @@ class Memory:
         return bool(self._parser.partial) and not self._stream.is_paused
 
     def abort(self) -> None:
-        """Close the connection without answering."""
+        """Evict the connection: close it without answering."""
+        self._is_evicted = True
+        self._backlog.hold(self, 0)
         self._stream.abort()

@@ -157,7 +157,7 @@ class Pipeline:
         size = 0
         while calls and size < BATCH_BYTES and not self._stream.is_blocked:
             call = calls[0]
-            if call.may_read and call.reply is None:
+            while call.may_read and call.reply is None:
                 call.read_now()  # type: ignore[attr-defined]  # rule 3; only reads come here
             reply = call.reply
             if reply is None:

@@ -32,7 +32,7 @@ class Stream:
         self.is_blocked = False
         """Back-pressure from the client: it does not take its replies, so the server makes no further ones."""
         self.is_draining = False
-        """The stream is about to close, and further input is ignored. This never ends."""
+        """The stream is closed or about to close, and further input is ignored. This never ends."""
 
     def attach(self, transport: asyncio.Transport) -> None:
         """Take the transport of a new connection."""
@@ -42,6 +42,7 @@ class Stream:
 
     def detach(self) -> asyncio.Transport | None:
         """Give the transport up, without closing it."""
+        self.is_draining = True
         transport, self.transport = self.transport, None
         return transport
 

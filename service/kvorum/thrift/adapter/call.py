@@ -31,25 +31,55 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.security.rights import Rights
-    from kvorum.thrift._connection.caller import Caller
-    from kvorum.thrift._connection.pipeline import Pipeline
-    from kvorum.thrift._connection.retries import Retries
     from kvorum.thrift.adapter.edge import Edge
+    from kvorum.thrift.admission import Flow
     from kvorum.thrift.rules import Method
     from kvorum.thrift.settings import ThriftSettings
+
+    class _Pipeline(Protocol):
+        """What a call needs of `_connection.pipeline.Pipeline`."""
+
+        flow: Flow
+        running: int
+
+        def is_next(self, call: Call) -> bool: ...
+        def hold_back(self) -> None: ...
+
+    class _Caller(Protocol):
+        """What a call needs of `_connection.caller.Caller`."""
+
+        address: str
+        proofs: tuple[str, ...]
+        rights: Rights | None
+
+    class _Retries(Protocol):
+        """What a call needs of `_connection.retries.Retries`."""
+
+        unscreened: set[int]
+
+        def screen(self, call: Call) -> Refusal | None: ...
 
     class Owner(Protocol):
         """What a call needs of its connection."""
 
         edge: Edge
-        pipeline: Pipeline
-        caller: Caller
-        retries: Retries
         closed: bool
         half_closed: bool
         """The client sends nothing more."""
         flush_pending: bool
         """It will be flushed in this turn of the loop anyway."""
+
+        @property
+        def pipeline(self) -> _Pipeline:
+            """The connection's calls."""
+
+        @property
+        def caller(self) -> _Caller:
+            """Who the client is."""
+
+        @property
+        def retries(self) -> _Retries:
+            """Whether the client retries."""
 
         def shared_watches(self) -> Any:
             """Its `shared_watches.SharedWatches`."""

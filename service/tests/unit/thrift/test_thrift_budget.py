@@ -327,3 +327,20 @@ async def test_a_client_whose_requests_wait_is_read_more_slowly(edge, wire) -> N
     edge.routing.release_reads()
 
     assert sent == len(await line.replies(sent))
+
+
+async def test_an_evicted_connection_takes_no_other_one_with_it(edge, wire):
+    """The evicted bytes must not count again before the transport reports its end."""
+    backlog = edge.server.edge.backlog
+    backlog.budget.bytes_max = 100_000
+    data = wire.message("getMany", keys=[bytes(1000)] * 200)
+    greedy, other = edge.line(), edge.line()
+    greedy.send(data[:50_000])
+    edge.now += 5
+    other.send(data[:30_000])
+    edge.now += 1
+
+    greedy.send(data[50_000:80_000])
+
+    assert (greedy.transport.closed, other.transport.closed) == (True, False)
+    assert (backlog.closed["memory"], backlog.budget.used) == (1, 30_000)

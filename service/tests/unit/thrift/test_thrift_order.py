@@ -409,3 +409,24 @@ async def test_call_that_waited_too_long_behind_a_write_is_answered(edge, line, 
         assert late.response.error_code in {"TIMEOUT", "UNAVAILABLE"}
     else:
         assert late.response.message == "Unknown method nonsense"
+
+
+async def test_a_long_message_is_read_behind_a_half_full_pipeline(edge, line, wire):
+    """Its scan takes several turns, and none of them waits for the earlier calls."""
+    edge.routing.hold_reads = True
+    count = BACKLOG_CALLS_MAX // 2 + 10
+    for _ in range(count):
+        line.send(wire.message("get", key=b"k"))
+
+    line.send(wire.message("getMany", keys=[b"k"] * 5000))
+    await line.replies()
+
+    assert (len(line.connection.pipeline.calls), line.transport.reading) == (count + 1, True)
+
+
+async def test_reads_before_bad_bytes_are_answered_in_one_write(line, wire):
+    """Each read looks at the store as it starts."""
+    line.send(wire.message("get", key=b"k") * 5 + b"bad")
+
+    assert (len(wire.replies_in(line.transport.sent)), line.transport.write_count) == (5, 1)
+    assert line.transport.closed
