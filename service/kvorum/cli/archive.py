@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final
+from typing import TYPE_CHECKING, Annotated, Final, TextIO, cast
 
 import structlog
 import typer
@@ -165,10 +165,26 @@ def _warn_of_plain_text(prefix: Folder) -> None:
             structlog.get_logger().warning("DEST has encrypted backups, but --encrypt-to is missing")
 
 
+class _Terminal:
+    """Drops the lines for a terminal that has closed. Their errors would end a thread before its last piece."""
+
+    def __init__(self, stream: TextIO) -> None:
+        self._stream = stream
+
+    def write(self, text: str) -> None:
+        with suppress(OSError):
+            self._stream.write(text)
+
+    def flush(self) -> None:
+        with suppress(OSError):
+            self._stream.flush()
+
+
 def _log_to_stderr(*, as_json: bool) -> None:
     renderer = structlog.processors.JSONRenderer() if as_json else structlog.dev.ConsoleRenderer(colors=False)
+    output = cast("TextIO", _Terminal(sys.stderr)) if sys.stderr and sys.stderr.isatty() else sys.stderr
     structlog.configure(
         processors=[structlog.processors.add_log_level, structlog.processors.TimeStamper("iso"), renderer],
         wrapper_class=structlog.make_filtering_bound_logger("info"),
-        logger_factory=structlog.WriteLoggerFactory(sys.stderr),
+        logger_factory=structlog.WriteLoggerFactory(output),
     )

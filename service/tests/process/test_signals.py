@@ -22,6 +22,16 @@ fcntl.ioctl(terminal, termios.TIOCSCTTY, 0)
 signal.signal(signal.SIGHUP, signal.SIG_DFL)
 """
 CLOSED_BY_SIGWINCH = IN_A_TERMINAL + "os.dup2(terminal, 2); signal.signal(signal.SIGWINCH, lambda *_: os.close(window))"
+LOG_AFTER_THE_CLOSE = """
+import structlog
+from kvorum.cli.archive import _log_to_stderr
+os.dup2(terminal, 2)
+signal.signal(signal.SIGHUP, signal.SIG_IGN)
+_log_to_stderr(as_json=False)
+os.close(window)
+structlog.get_logger().info("taking a backup")
+print("goes on", flush=True)
+"""
 STEPS = """
 from kvorum.app._signals import NEAR_LOOKS, take_signals
 def nohup(): signal.signal(signal.SIGHUP, signal.SIG_IGN)
@@ -95,6 +105,14 @@ def test_signal_during_the_start_is_survived(tmp_path):
             process.send_signal(signal.SIGUSR1)
             pipe.write("no TOML")
         assert process.wait() == 1
+
+
+@pytest.mark.extended
+def test_archiver_may_log_before_it_notices_that_its_terminal_has_closed():
+    """An error of that line would end the thread which stores the last commits, or the backup."""
+    done = subprocess.run([sys.executable, "-c", IN_A_TERMINAL + LOG_AFTER_THE_CLOSE], capture_output=True, check=False)
+
+    assert done.stdout == b"goes on\n"
 
 
 @pytest.mark.extended
