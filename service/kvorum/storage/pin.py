@@ -88,7 +88,10 @@ class Pin:
         """The way to a file of this directory, wherever the directory is by now. After `close` it leads nowhere."""
         top = self.path.joinpath(*path.relative_to(self.path).parts[:1])
         opened = self._opened.get(top) or self._opened.get(self.path)
-        return Path(os.devnull, path.name) if opened is None else opened.route / path.relative_to(opened.path)
+        if opened is None:
+            return Path(os.devnull, path.name)
+        names_below = path.parts[len(opened.path.parts) :]
+        return opened.route.joinpath(*names_below)
 
     def add(self, path: Path) -> Path:
         """Pin a subdirectory too, which is made if it is missing; returns its route."""
