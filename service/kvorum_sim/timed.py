@@ -16,6 +16,8 @@ KEY: Final = b"timed"
 BUSY_PAUSE_S: Final = 0.1
 CALM_PAUSE_S: Final = 1.0
 """Between two calls. Waiting for a node to return would otherwise be most of a history's cost."""
+WRITES_MIN: Final = 2
+"""The first write may precede the start of the watch."""
 HEARD_S: Final = 10.0
 """At the end, the watch has this long to hear of the last write."""
 
@@ -60,8 +62,9 @@ class TimedClient:
 
     async def _call(self) -> None:
         world = self._world
-        value = None
-        while not self.stopping:
+        value, writes = None, 0
+        while not self.stopping or writes < WRITES_MIN:
+            writes += 1
             value = f"{self._place} {len(self.waits)}".encode()
             for kind, argument in ((Kind.SET, value), (Kind.GET, None)):
                 begun = world.now()

@@ -147,8 +147,9 @@ class Health:
         self._doubt_until = self._clock() + DOUBT_S
 
     def link_up(self, peer: NodeId) -> None:
-        """A handshake is an answer too."""
+        """A handshake is an answer too, and the peer may complete a swifter quorum."""
         self._unanswered_s.pop(peer, None)
+        self._look_at_links()
 
     def _others(self) -> list[NodeId]:
         return [voter for voter in self._standing.members.voters if voter != self._standing.node_id]
@@ -203,7 +204,10 @@ class Health:
         """A peer has answered a question after this time."""
         if (greeting := self._contacts.greetings.get(peer)) is not None:
             self._meter.round_trip(self._clock(), peer, greeting.process, trip_s)
-            self._meter.look_at_links(filter(self._answers, self._others()), self._standing.members.quorum)
+            self._look_at_links()
+
+    def _look_at_links(self) -> None:
+        self._meter.look_at_links(filter(self._answers, self._others()), self._standing.members.quorum)
 
     # --- the facts ---
 
@@ -215,9 +219,9 @@ class Health:
         """Whether a peer has named a leader long after that one last answered here."""
         # A leader that is heard but hears nobody: the peer may not have noticed yet.
         is_heard = self._clock() - self._contacts.leader_heard < self._missed_s
-        return leader is not None and self._is_lost(
-            leader, self._unanswered_s.get(peer, 0.0) + is_heard * self._missed_s
-        )
+        # Over slow links, the peer hears the leader's last words late, and its own words come late too.
+        news_age_s = self._unanswered_s.get(peer, 0.0) + self._meter.delay_s(peer)
+        return leader is not None and self._is_lost(leader, news_age_s + is_heard * self._missed_s)
 
     def _answers(self, peer: NodeId) -> bool:
         """Whether a peer is in reach, or has not been asked for long yet."""
@@ -260,7 +264,7 @@ class Health:
             (Sickness.DAMAGED, standing.damage is not None),
         )
         failure = next((reason for reason, applies in failures if applies), None)
-        slow, quorum = self._meter.slow(now), standing.members.quorum
+        slow, quorum = self._meter.slow(now, leads=standing.is_leader), standing.members.quorum
         awaits_heir = now - self._led_at < HEIR_S and self._other_leader(now) is None
         return Facts(
             quorum,

@@ -41,6 +41,14 @@ def test_leadership_and_calls_leave_a_leader_with_any_sickness(sickness, monkeyp
     assert_clean(THREE_NODES, "sick leader", "raft")
 
 
+@pytest.mark.extended
+@pytest.mark.parametrize("seed", [pytest.param(1197, id="the leader ends"), pytest.param(1037, id="two nodes return")])
+def test_healthy_node_stays_beside_a_peer_with_slow_links(seed, monkeypatch):
+    """That peer's news are old, and it belongs to the swiftest quorum only while the others are gone."""
+    monkeypatch.setattr(sick_nodes.Story, "_draw", lambda *_: "slow links")
+    assert_clean(seed, "last nodes", "raft")
+
+
 def test_share_of_seeds_with_sick_nodes():
     """A campaign plays them without being asked to, and in time every kind of episode."""
     drawn = [set(Scenario.drawn(seed).kinds) & set(sick_nodes.KINDS) for seed in range(30 * SICK_EVERY)]

@@ -29,6 +29,12 @@ LOST_S: Final = 0.5
 BUSY_LOST_S: Final = 1.5
 """The same for the log of a busy node, which shares the disk with its flushes and compactions."""
 
+_PEER_TRIPS: Final = 2
+"""
+Round trips that pass while a peer hears of slow links, measures its own, and tells. Until then the peer seems swift.
+The waits for ticks between these steps add up to `GAP_S`.
+"""
+
 TOLD_S: Final = 3.0
 """Peers are told of a longer window: of nodes that recover together, the last one is not slower than the others."""
 
@@ -188,10 +194,17 @@ class Meter:
         """The usual round trip to a peer."""
         return self._trips[peer][1] if peer in self._trips else 0.0
 
+    def delay_s(self, peer: NodeId) -> float:
+        """By how much the last round trip to a peer exceeded the usual one."""
+        if peer not in self._trips:
+            return 0.0
+        _, usual_s, trip_s, _ = self._trips[peer]
+        return trip_s - usual_s
+
     def look_at_links(self, voters: Iterable[NodeId], quorum: int) -> None:
         """Note by how much the round trips to the swiftest quorum exceed the usual ones."""
-        trips = [self._trips[voter] for voter in voters if voter in self._trips]
-        self._links_s = max(sorted(trip_s - usual_s for _, usual_s, trip_s, _ in trips)[: quorum - 1], default=0.0)
+        delays_s = sorted(self.delay_s(voter) for voter in voters if voter in self._trips)
+        self._links_s = max(delays_s[: quorum - 1], default=0.0)
 
     def figures(self, now: float, window_s: float = TOLD_S) -> dict[str, float]:
         """See `judge.Vitals.waits`."""
@@ -210,18 +223,20 @@ class Meter:
         unknown = (Sickness.STORE, Sickness.CPU, Sickness.DISK) if now < self.follows_from + WINDOW_S else ()
         return self.figures(now) | dict.fromkeys(unknown, WINDOW_S)
 
-    def slow(self, now: float) -> dict[str, float]:
+    def slow(self, now: float, *, leads: bool = False) -> dict[str, float]:
         """See `judge.Facts.slow`. A loop that stands still slows everything else, so it comes first."""
         stands = self._loop.have_lasted(now)
         in_store = self._loop_in_store.figure(now) > STORE_SHARE**2 * self._loop.figure(now)
         # A large write takes long everywhere: then the commit waits too.
         log_hangs = self.log.current_s >= max(self._hang_s, 2 * self.commit.current_s)
+        # Followers begin to measure their links at the leader's first question.
+        peers_need_s = 0.0 if leads else _PEER_TRIPS * self._links_s + GAP_S
         lasted = {
             Sickness.STORE: (stands and in_store)
             or self._apply.current_s >= self._hang_s
             or self._apply.have_lasted(now),
             Sickness.CPU: stands,
             Sickness.DISK: log_hangs or self.log.have_lasted(now, BUSY_LOST_S if self._is_busy else LOST_S),
-            Sickness.NETWORK: self._links_slow_s >= LOST_S,
+            Sickness.NETWORK: self._links_slow_s >= max(LOST_S, peers_need_s),
         }
         return {reason: wait_s for reason, wait_s in self.figures(now, WINDOW_S).items() if lasted[reason]}

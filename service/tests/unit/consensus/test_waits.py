@@ -37,6 +37,7 @@ CASES = {
     "syncs below the floor": (5, {"sync_s": (0.025,)}, None),
     "slow syncs": (0.7, {"sync_s": (0.2,)}, "disk"),
     "every other sync": (1, {"sync_s": (0.2, 0.002)}, "disk"),
+    "slow links that peers cannot have measured yet": (1.6, {"trips_s": (0.001, 0.2)}, None),
     "one slow sync": (5, {"sync_s": (0.45, *[0.002] * 999)}, None),
     "a sync hangs": (0.6, {"sync_s": (9,)}, "disk"),
     "a large write that nobody has yet": (5, {"sync_s": (3, *[0.002] * 999), "commits": False}, None),
