@@ -427,3 +427,13 @@ def test_dial_is_joined_only_if_another_may_get_further(facts, dials, after_s):
 
     moments = (0.2, 0.25, 0.7, 0.8, 1.4, 1.5, 60)
     assert next((each for each in moments if address.redials(each, 10, **dials)), None) == after_s
+
+
+def test_watch_that_leaves_a_silent_node_avoids_its_other_address():
+    """That address was asked later than the probe, so its own answer is not overdue yet."""
+    topology = calm([SERVICE, *OWN], [said(2, SERVICE), *map(said, range(3))])
+    assert topology.probes(100, [2]) == [2]
+    after_round(topology, 100.35, said(0), said(1))
+
+    assert topology.leaves(SERVICE, 2, Use.WATCH, 100.5)
+    assert topology.tiers(100.5)[0] == [A, B]

@@ -446,10 +446,12 @@ class Topology:
         """Lower is better. An address that may lead anywhere comes after its node's own address."""
         address = self.addresses[endpoint]
         node_id = address.node_id
+        # A watch that leaves a silent node must not dial that node again at another address.
+        is_left = self._waited_s(self.nodes.get(node_id, address), now) >= times.MOVE_WATCHES_S
         return (
             max(address.rest_until, now),
             address.doubted or (node_id is not None and bool(self.faults(node_id, now))),
-            self._waited_s(address, now) >= times.STATUS_OVERDUE_S,
+            is_left or self._waited_s(address, now) >= times.STATUS_OVERDUE_S,
             node_id is not None and self.members.get(node_id) in {*usable} - {endpoint},
         )
 
