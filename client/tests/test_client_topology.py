@@ -10,7 +10,7 @@ import pytest
 
 from kvorum_client import Member, NodeStatus
 from kvorum_client._calls.fence import FENCES
-from kvorum_client._core.address import Address, Lateness
+from kvorum_client._core.address import REDIALS_MAX, Address, Lateness
 from kvorum_client._core.topology import Fault, Topology, Use
 
 A, B, C = OWN = ("a:1", "b:1", "c:1")
@@ -437,3 +437,13 @@ def test_watch_that_leaves_a_silent_node_avoids_its_other_address():
 
     assert topology.leaves(SERVICE, 2, Use.WATCH, 100.5)
     assert topology.tiers(100.5)[0] == [A, B]
+
+
+@pytest.mark.parametrize(
+    ("own", "redials", "leaves"), [([A], REDIALS_MAX, True), ([A], REDIALS_MAX - 1, False), ([], REDIALS_MAX, False)]
+)
+def test_dials_through_a_balancer_end_when_no_further_one_may_follow(own, redials, leaves):
+    """The balancer still answers on an older connection. The dials end only if a member's own address serves."""
+    topology = calm([SERVICE, *own], [said(1, SERVICE), *(said(0) for _ in own)])
+
+    assert topology.leaves_dials(SERVICE, redials, 1) == leaves

@@ -145,6 +145,11 @@ class Dialler:
         self.left: dict[Dial, asyncio.TimerHandle] = {}
         """The dials whose callers have given up, with the timers that end them."""
 
+    @property
+    def redials(self) -> int:
+        """How many dials are under way beside the first ones."""
+        return sum(not dial.task.done() for dial in self._redials)
+
     async def dial(self, deadline: Deadline, kind: type[Connection], *, answered: bool = False) -> Connection:
         """Like `connect`, where there is no connection: a failure is the node's, and raises `UnavailableError`."""
         answered = answered or self._address.is_wary(self.under_way)

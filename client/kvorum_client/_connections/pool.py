@@ -331,6 +331,11 @@ class NodePool:
         return [*self._connections, *self._private]
 
     @property
+    def redials(self) -> int:
+        """See `Dialler.redials`."""
+        return self._dialler.redials
+
+    @property
     def watches(self) -> list[WatchConnection]:
         """The connections on which watches wait, or which are kept for the next watch."""
         opened = (each for each in self._private if isinstance(each, WatchConnection))

@@ -16,7 +16,7 @@ from enum import Enum, auto
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client._base import times
-from kvorum_client._core.address import Address, Lateness
+from kvorum_client._core.address import REDIALS_MAX, Address, Lateness
 from kvorum_client._core.survey import Survey, knowledge
 
 if TYPE_CHECKING:
@@ -461,6 +461,14 @@ class Topology:
             return False
         others = [self.addresses[other] for other, status in self.fit(now).items() if status.node_id != node_id]
         return any(other.unheard_since == math.inf for other in others)
+
+    def leaves_dials(self, endpoint: str, redials: int, now: float) -> bool:
+        """Whether the dials to an address are given up. A balancer may have led all of them to one silent node."""
+        node_id = self.addresses[endpoint].only_node
+        if self.leaves(endpoint, node_id, Use.DIAL, now):
+            return True
+        is_exhausted = node_id is None and redials >= REDIALS_MAX
+        return is_exhausted and any(self.addresses[other].only_node is not None for other in self.fit(now))
 
     def misses_leader(self, placed_for: str, node_id: int | None) -> bool:
         """Whether a watch that wants the leader should move: it was placed for another target, and is at a follower."""

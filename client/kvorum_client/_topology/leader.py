@@ -422,7 +422,7 @@ class LeaderTracker:
         """Have the calls, watches and dials go elsewhere that the core gives up."""
         topology = self.topology
         leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # at an old node, each watch has a connection
-        if leaves(pool.address.only_node, Use.DIAL):
+        if topology.leaves_dials(pool.endpoint, pool.redials, now):
             pool.address.leave_dials(now)
         for watch in pool.watches:
             misplaced = watch.placed_for is not None and topology.misses_leader(watch.placed_for, watch.node_id)
