@@ -80,7 +80,7 @@ class Site:
         shop = Account(grants=(Grant(Right.ADMIN),), certificates=("shop",))
 
         def opened(enter, connection):
-            if connection.address == "tunnel":
+            if connection.caller.address == "tunnel":
                 connection.prove(f"certificate:{certificate}")
             return enter(connection)
 
