@@ -447,3 +447,12 @@ def test_dials_through_a_balancer_end_when_no_further_one_may_follow(own, redial
     topology = calm([SERVICE, *own], [said(1, SERVICE), *(said(0) for _ in own)])
 
     assert topology.leaves_dials(SERVICE, redials, 1) == leaves
+
+
+def test_slow_dials_through_a_balancer_go_on_while_the_members_address_is_silent():
+    """The member still counts as fit, because its answer is not overdue yet."""
+    topology = calm([SERVICE, A], [said(1, SERVICE), said(0)])
+    after_round(topology, 100, said(1, SERVICE))
+
+    assert A in topology.fit(100.1)
+    assert not topology.leaves_dials(SERVICE, REDIALS_MAX, 100.1)

@@ -468,7 +468,10 @@ class Topology:
         if self.leaves(endpoint, node_id, Use.DIAL, now):
             return True
         is_exhausted = node_id is None and redials >= REDIALS_MAX
-        return is_exhausted and any(self.addresses[other].only_node is not None for other in self.fit(now))
+        if not is_exhausted:
+            return False
+        others = [self.addresses[other] for other in self.fit(now)]
+        return any(other.only_node is not None and other.unheard_since == math.inf for other in others)
 
     def misses_leader(self, placed_for: str, node_id: int | None) -> bool:
         """Whether a watch that wants the leader should move: it was placed for another target, and is at a follower."""
