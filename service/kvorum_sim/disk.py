@@ -313,7 +313,7 @@ class SimulatedLog(SegmentedLog):
     async def stop(self) -> None:
         """Write and sync what is queued unless the disk is full, then close the log."""
         self._busy = True
-        while self._queue.qsize() or self._carried is not None or self._first is not None:
+        while self._has_work():
             try:
                 self._round()
             except _NoSpaceYetError:
@@ -335,6 +335,9 @@ class SimulatedLog(SegmentedLog):
     durable_ticket: Ticket
     """Everything up to this ticket is durable and was reported to the loop."""
 
+    def _has_work(self) -> bool:
+        return not self._queue.empty() or self._carried is not None or self._first is not None
+
     def _wake(self) -> None:
         if self._started and not self._busy and (self._queue.qsize() or self._carried is not None):
             self._busy = True
@@ -342,6 +345,8 @@ class SimulatedLog(SegmentedLog):
 
     def _turn(self) -> None:
         """Run one round, and report its end to the loop after the time that a sync takes."""
+        if not self._has_work():
+            return  # `stop` has done this round, and an empty queue would block the simulator
         try:
             self._round()
         except _NoSpaceYetError:
