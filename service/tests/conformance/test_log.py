@@ -231,3 +231,16 @@ def test_log_reset_then_drop_keeps_what_follows(driver: LogDriver) -> None:
 
     assert again.recovered.base_index == 1000
     assert [found.index for found in again.read(1001, 1001, 10**6)] == [1001]
+
+
+def test_simulated_log_skips_a_round_that_its_stop_has_done():
+    """Such a round would wait for work on the simulator's only thread."""
+    driver = SimulatedDriver()
+    driver.log.append(1, HardState(1, None), EntryBatch([entry(1)]))
+    [(_, _, scheduled_round)] = driver._timers
+    driver.stop()
+
+    scheduled_round()
+
+    assert len(driver._timers) == 1
+    assert driver.log.durable_ticket == 1
