@@ -21,7 +21,7 @@ import zstandard
 import kvorum as library
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
-from tests.support.fork_server import KVORUM, kvorum_with, run
+from tests.support.fork_server import kvorum_with, run
 from tests.support.harness import SMALL_SEGMENTS, kvorum
 from tests.support.object_store import BUCKET, SECRET, Weed
 from tests.support.patience import PatientCluster
@@ -35,6 +35,8 @@ VALUES = {f"big/{number}": random.Random(number).randbytes(90_000) for number in
 HELD_AT = 19_000_000
 IMPATIENT = kvorum_with("kvorum.backup.buckets", PATIENCE_S=1, PAUSE_S_MAX=0.2)
 """The command, with little patience for a store that is down."""
+QUIET = kvorum_with("kvorum.cli.progress", LINE_S=3600)
+"""The command, without the lines of progress that a slow machine would add to stderr."""
 
 
 @pytest.fixture(scope="module")
@@ -127,7 +129,7 @@ def test_encrypted_backup_in_a_bucket_is_shown_proven_and_restored(weed, cluster
 @pytest.mark.extended
 def test_backup_goes_through_a_pipe(cluster, tmp_path) -> None:
     """Standard output carries nothing but the backup, which plain zstd opens."""
-    command = [*KVORUM, "snapshot"]
+    command = [*QUIET, "snapshot"]
     saved = run([*command, "save", "-", "--url", cluster.url, "-o", "json"], text=False)
     saved.check_returncode()
     restore = [*command, "restore", "-", "-d", str(tmp_path / "data"), "-o", "json"]
@@ -159,11 +161,11 @@ def test_no_name_becomes_both_an_object_and_a_prefix(weed, tmp_path) -> None:
 def test_bucket_that_refuses_gives_one_line(weed, cluster, monkeypatch) -> None:
     """A name that is taken stays as it is, and a wrong secret is not repeated."""
     obstore.put(weed.store, "taken", b"precious")
-    taken = kvorum("snapshot", "save", f"s3://{BUCKET}/taken", "--url", cluster.url)
+    taken = run([*QUIET, "snapshot", "save", f"s3://{BUCKET}/taken", "--url", cluster.url])
     empty = kvorum("snapshot", "status", f"s3://{BUCKET}/nothing/")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", f"not-{SECRET}")
     unlisted = kvorum("snapshot", "list", f"s3://{BUCKET}/")
-    unsaved = kvorum("snapshot", "save", f"s3://{BUCKET}/other/", "--url", cluster.url)
+    unsaved = run([*QUIET, "snapshot", "save", f"s3://{BUCKET}/other/", "--url", cluster.url])
 
     assert obstore.get(weed.store, "taken").bytes() == b"precious"
     for found, text in ((taken, "exists"), (empty, "no backup"), (unlisted, "Signature"), (unsaved, "keys")):

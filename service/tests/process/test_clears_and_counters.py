@@ -16,21 +16,22 @@ from kvorum_client import ConflictError, KvorumClient, TransactionTooOldError
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from kvorum_client import Transaction
-    from tests.support.harness import Cluster
 
 WORKERS = 8
 ROUNDS = 3
 KEYS = 2500
 """More than a clear deletes one by one."""
+SHORT_RETENTION_S = 2
+"""Old versions are removed during the test. On a slow machine, every reader is then too old to meet its conflict."""
+LONG_RETENTION_S = 600
 
 
 @pytest.mark.extended
-async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Callable[..., Cluster]) -> None:
+@pytest.mark.parametrize("retention_s", [SHORT_RETENTION_S, LONG_RETENTION_S])
+async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster, retention_s) -> None:
     """A counter that eight clients add to, and a range that is filled and cleared again and again."""
-    cluster = make_cluster(settings="[mvcc]\nretention_seconds = 2\n", patient=False)
+    cluster = make_cluster(settings=f"[mvcc]\nretention_seconds = {retention_s}\n", patient=False)
     await cluster.serve()
     added = filled = refused = 0
     stopping = asyncio.Event()
@@ -72,12 +73,12 @@ async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Ca
         workers = [asyncio.create_task(count(client)) for _ in range(WORKERS)]
         workers.append(asyncio.create_task(fill_and_clear(client)))
         for _ in range(ROUNDS):
-            before = added, refused
+            before = added, filled
 
             async def more(before: tuple[int, int] = before) -> bool:
                 if failed := [worker for worker in workers if worker.done()]:
                     await asyncio.gather(*failed)
-                return added > before[0] + 400 and refused > before[1] + 1
+                return added > before[0] + 400 and filled > before[1] + 1
 
             await eventually(more, "progress")
             leader = await cluster.leader()
@@ -89,4 +90,6 @@ async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Ca
 
         assert added.to_bytes(8, "little") == await client.get(b"count")
         assert [(b"data/last", b"%d" % (filled - 1))] == await client.get_range(b"data/", b"data0")
+    if retention_s == LONG_RETENTION_S:
+        assert refused == filled
     await cluster.same_state()
