@@ -145,7 +145,8 @@ SIXTH = Release("0.6.0", "6c1f05f8ad36e4b0f5af1fa44d1d86dcfc369df5", 9)
 SEVENTH = Release("0.7.0", "a1b5df21febd3efd171edd9a0421261765f2f736", 9)
 EIGHTH = Release("0.8.0", "4256482a5a147be3cf24c780c67390a25ab9852c", 9)
 NINTH = Release("0.9.0", "01061f46410f4c727eba7dc8ba272f8b39a775ca", 9)
-EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH)
+TENTH = Release("0.10.0", "0be07fa2b73dc8a12594facecf7409cdcfab27e2", 9)
+EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH, SEVENTH, EIGHTH, NINTH, TENTH)
 TODAY = Release(kvorum.__version__, None, None)
 
 
