@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
-    from kvorum.app.quota import StoreQuota
+    from kvorum.app.capacity.quota import StoreQuota
     from kvorum.consensus.consensus import Consensus
     from kvorum.consensus.upkeep.upkeep import Upkeep
     from kvorum.core.ids import Incarnation

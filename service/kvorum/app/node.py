@@ -20,14 +20,15 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 import kvorum
-from kvorum.app._damage import Damage, with_advice
+from kvorum.app.administration.last_backup import BackupRecord, restored_from
+from kvorum.app.administration.log_feed import LogFeed
+from kvorum.app.administration.overview import Overview
+from kvorum.app.capacity.headroom import Headroom
+from kvorum.app.capacity.quota import StoreQuota
+from kvorum.app.capacity.volume import VolumeWatch
 from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption, credentials_of
-from kvorum.app.hashing import StateHasher
-from kvorum.app.headroom import Headroom
-from kvorum.app.last_backup import BackupRecord, restored_from
-from kvorum.app.log_feed import LogFeed
 from kvorum.app.metrics import (
     identity_metrics,
     lease_metrics,
@@ -38,10 +39,7 @@ from kvorum.app.metrics import (
     store_metrics,
     volume_metrics,
 )
-from kvorum.app.overview import Overview
-from kvorum.app.quota import StoreQuota
 from kvorum.app.rooms import connect_rooms
-from kvorum.app.volume import VolumeWatch
 from kvorum.cache.metrics import cache_metrics
 from kvorum.cluster.birth import Listed
 from kvorum.cluster.place import check_place
@@ -57,6 +55,8 @@ from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.life import FIRST_INDEX_MAX, first_index
+from kvorum.integrity.damage import Damage, with_advice
+from kvorum.integrity.hashing import StateHasher
 from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.keys import Keys
@@ -84,12 +84,12 @@ from kvorum_idl._clock import machine_ns, monotonic
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.app._scan import Scan
-    from kvorum.app.access import AccessAdministration
-    from kvorum.app.declared_access import DeclaredAccess
+    from kvorum.app.administration.access import AccessAdministration
+    from kvorum.app.administration.declared_access import DeclaredAccess
     from kvorum.config.settings import Settings
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
+    from kvorum.integrity.scan import Scan
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
     from kvorum.restore.at_startup import Restoring
@@ -364,7 +364,7 @@ class Node:
         if self.settings.http_port is not None:
             self.pauses.watch()
             # Imported late: a standalone node without HTTP must not pay for it.
-            from kvorum.app.admin import Administration, http_callers  # noqa: PLC0415
+            from kvorum.app.administration.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
             access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups, self._damage)
@@ -415,8 +415,8 @@ class Node:
         if self._embedded or not interval_s:
             handlers[frames.SCAN] = lambda _peer, _note: None  # its peers may scan
             return
-        from kvorum.app._scan import FILE, Scan  # noqa: PLC0415 - an embedded node must not pay for them
-        from kvorum.app._scan_reader import Reader  # noqa: PLC0415
+        from kvorum.integrity.scan import FILE, Scan  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.integrity.scan_reader import Reader  # noqa: PLC0415
 
         reader, file = Reader(self, self._damage, self._logger), self.directory.pin.route(self.directory.path / FILE)
         self._scan = Scan(interval_s, self.consensus, reader, file, self._wall_ms, self._logger)
@@ -450,8 +450,8 @@ class Node:
         return self.consensus.timekeeper.is_current(monotonic())
 
     def _administer_access(self) -> AccessAdministration:
-        from kvorum.app.access import AccessAdministration  # noqa: PLC0415 - an embedded node must not pay for them
-        from kvorum.app.declared_access import DeclaredAccess  # noqa: PLC0415
+        from kvorum.app.administration.access import AccessAdministration  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.app.administration.declared_access import DeclaredAccess  # noqa: PLC0415
 
         access = AccessAdministration(self.server.edge, self.executor, self.consensus, self.routing)
         self._declared = DeclaredAccess(self.settings, access, lambda: self.consensus.standing.may_serve)

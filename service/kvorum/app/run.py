@@ -22,11 +22,11 @@ import structlog
 import uvloop
 
 import kvorum
-from kvorum.app._damage import with_advice
 from kvorum.app._signals import LOOK_S, take_signals
 from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
+from kvorum.integrity.damage import with_advice
 from kvorum.observe.logging import configure_logging, stop_logging
 from kvorum.storage.ownership import hand_over_to_parent, make_directories
 from kvorum.storage.pin import explained

@@ -12,7 +12,7 @@ import structlog
 
 from kvorum.admin.backup_reports import one_line
 from kvorum.admin.client import AdminError
-from kvorum.app.last_backup import LOOK_BYTES, is_write
+from kvorum.app.administration.last_backup import LOOK_BYTES, is_write
 from kvorum.archiver.nodes import set_back
 from kvorum.backup.archive import Listing
 from kvorum.backup.archive_writer import ArchiveWriter

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TextIO, cast
 import structlog
 import typer
 
-from kvorum.app.last_backup import HOLD_S
+from kvorum.app.administration.last_backup import HOLD_S
 from kvorum.archiver.copier import Copier
 from kvorum.archiver.health import VARIABLE, Health
 from kvorum.archiver.keeper import Keeper

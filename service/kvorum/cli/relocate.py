@@ -49,7 +49,7 @@ def relocate_members(
 
     The nodes keep their ids and all data. The cluster gets a new id, so a node that was not relocated cannot join.
     """
-    from kvorum.app.relocate import relocate
+    from kvorum.app.offline.relocate import relocate
 
     done = []
     try:

@@ -106,18 +106,18 @@ def check_config(
 
     The data directory is checked too, except in a pod, where the check may run without the volume.
     """
-    from kvorum.app._packages import check_packages
+    from kvorum.app.offline.packages import check_packages
 
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))
         warnings = [*warnings, *check_packages(settings)]
         if settings.pod is None:  # whatever checks the file of a pod need not have its volume
-            from kvorum.app.precheck import check_certificates, check_declared, check_directory, check_listen
+            from kvorum.app.offline.precheck import check_certificates, check_declared, check_directory, check_listen
 
             check_listen(settings)
             warnings = [*warnings, *check_certificates(settings), *check_declared(settings), *check_directory(settings)]
         elif settings.tls.cert_file is not None and os.access(settings.tls.cert_file, os.F_OK):
-            from kvorum.app.precheck import check_certificates
+            from kvorum.app.offline.precheck import check_certificates
 
             warnings = [*warnings, *check_certificates(settings)]
     except StartupError as problem:

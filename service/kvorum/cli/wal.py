@@ -61,7 +61,7 @@ def repair_wal(
     ] = False,
 ) -> None:
     """Cut off the damaged end of a node's log. Use this only if no majority is left to rebuild the node from."""
-    from kvorum.app.repair import drop_last_group as drop
+    from kvorum.app.offline.repair import drop_last_group as drop
     from kvorum.core.errors import KvorumError
 
     if not drop_last_group:

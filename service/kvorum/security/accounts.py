@@ -20,7 +20,7 @@ NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@:-]{0,99}")
 """What an account may be called: nothing that a shell or a log line could misread."""
 
 LAST_BACKUP: Final = b"(last backup)"
-"""Name of a record that is no account (`app.last_backup`)."""
+"""Name of a record that is no account (`app.administration.last_backup`)."""
 
 DECLARED: Final = "(declared)"
 """

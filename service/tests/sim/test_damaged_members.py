@@ -6,11 +6,11 @@ from types import SimpleNamespace
 import pytest
 import structlog
 
-from kvorum.app._damage import MARK, Damage
 from kvorum.config.settings import Settings
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
+from kvorum.integrity.damage import MARK, Damage
 from kvorum.statemachine.expiry import expiry
 from kvorum_sim.world import World
 from tests.support.worlds import after_downtime, is_ready, settled, written

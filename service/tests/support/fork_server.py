@@ -39,6 +39,7 @@ PACKAGES = (
     "kvorum.backup",
     "kvorum.console",
     "kvorum.embedded",
+    "kvorum.integrity",
     "kvorum.queue_metrics",
     "kvorum.restore",
     "kvorum.security",

@@ -57,7 +57,7 @@ CACHE: Final = 34
 """A request of a follower's client for the memory cache; `cache.frames` has its form."""
 CACHE_REPLY: Final = 35
 SCAN: Final = 36
-"""What the sender knows of the scans; `app._scan_note` has its form."""
+"""What the sender knows of the scans; `integrity.scan_note` has its form."""
 MEMBERS_REQUEST: Final = b'{"stream": "members"}'
 """Request for a stream of one item: the MEMBERS frame of this moment, confirmed by a quorum."""
 

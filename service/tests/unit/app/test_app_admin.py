@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from kvorum.app.admin import Administration
+from kvorum.app.administration.admin import Administration
 from kvorum.cluster.changes import Action, Change, Outcome
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.errors import ErrorCode, Refusal

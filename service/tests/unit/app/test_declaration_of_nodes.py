@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from kvorum.app import declared_access
-from kvorum.app.declared_access import DeclaredAccess
+from kvorum.app.administration import declared_access
+from kvorum.app.administration.declared_access import DeclaredAccess
 from kvorum.config.settings import Access, Settings
 from kvorum.security.changes import Known
 from tests.support.waiting import eventually

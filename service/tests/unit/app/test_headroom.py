@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.app.headroom import Headroom
+from kvorum.app.capacity.headroom import Headroom
 from kvorum.config.settings import Database, Quota, Settings, Wal
 from kvorum.consensus.base.frames import Report, decode_report, encode_report
 from kvorum.core.ports import EngineFiles

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.app.precheck import check_directory
+from kvorum.app.offline.precheck import check_directory
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryBatch, EntryKind, HardState

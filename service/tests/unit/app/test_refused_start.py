@@ -14,8 +14,8 @@ import pytest
 
 import kvorum
 from kvorum.app.node import Node
-from kvorum.app.relocate import relocate
-from kvorum.app.repair import drop_last_group
+from kvorum.app.offline.relocate import relocate
+from kvorum.app.offline.repair import drop_last_group
 from kvorum.app.space import open_node
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.cluster import Configuration, Member

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.app.relocate import relocate
+from kvorum.app.offline.relocate import relocate
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import EntryKind, HardState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.app.quota import StoreQuota
+from kvorum.app.capacity.quota import StoreQuota
 from kvorum.config.settings import Quota
 
 

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from structlog.testing import capture_logs
 
-from kvorum.app.last_backup import BackupRecord
+from kvorum.app.administration.last_backup import BackupRecord
 from kvorum.backup.archive import Listing
 from kvorum.backup.catalogue import Moment
 from kvorum.backup.lineage import has_moved

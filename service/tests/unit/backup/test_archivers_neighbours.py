@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from kvorum.admin.client import AdminError
-from kvorum.app.last_backup import HOLD_S, BackupRecord
+from kvorum.app.administration.last_backup import HOLD_S, BackupRecord
 from kvorum.backup.archive import Listing
 from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError

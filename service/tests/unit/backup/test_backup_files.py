@@ -12,7 +12,7 @@ import pyrage
 import pytest
 
 import kvorum
-from kvorum.app.last_backup import record_of
+from kvorum.app.administration.last_backup import record_of
 from kvorum.backup.catalogue import Timeline
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination

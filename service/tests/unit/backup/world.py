@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from zlib import crc32
 
 from kvorum.admin.client import AdminError
-from kvorum.app.last_backup import BackupRecord, record_of, record_of_archive
+from kvorum.app.administration.last_backup import BackupRecord, record_of, record_of_archive
 from kvorum.backup.folders import PlaceError, name_is_taken
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST, encode_version

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.app.precheck import check_certificates
+from kvorum.app.offline.precheck import check_certificates
 from kvorum.config.load import Flags, load_settings
 from tests.support.certificates import Authority
 

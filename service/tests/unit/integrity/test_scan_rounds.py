@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 import structlog
 
-from kvorum.app._scan import Scan
-from kvorum.app._scan_note import Note, Replica, Round
 from kvorum.consensus.base.contacts import Contacts
 from kvorum.core.cluster import Configuration, Member
+from kvorum.integrity.scan import Scan
+from kvorum.integrity.scan_note import Note, Replica, Round
 
 HOUR_S = 3600
 FIRST, SECOND = Round(1, 100, 5000), Round(2, 200, 1000)

@@ -14,9 +14,9 @@ from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from kvorum.app._scan_note import Note, Replica, Round
 from kvorum.consensus.base import frames
 from kvorum.core.errors import RemoteError
+from kvorum.integrity.scan_note import Note, Replica, Round
 from kvorum.observe.metrics import gauge
 from kvorum.observe.sickness import describe_difference
 
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.app._scan_reader import Reader
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
+    from kvorum.integrity.scan_reader import Reader
     from kvorum.observe.metrics import Metric
 
 FILE: Final = "scan"

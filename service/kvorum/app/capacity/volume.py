@@ -10,8 +10,8 @@ from kvorum.core.space import STORE_COPIES, Fullness
 if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.app.headroom import Headroom
-    from kvorum.app.quota import StoreQuota
+    from kvorum.app.capacity.headroom import Headroom
+    from kvorum.app.capacity.quota import StoreQuota
     from kvorum.consensus.consensus import Consensus
     from kvorum.storage.free_space import FreeSpace
     from kvorum.storage.wal.segmented_log import SegmentedLog

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.app._damage import Damage
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
     from kvorum.core.ports import View
+    from kvorum.integrity.damage import Damage
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.engines import Engine
     from kvorum.storage.free_space import FreeSpace

@@ -68,7 +68,7 @@ class AccessAdministration:
         self._consensus = consensus
         self._catching_up = routing.catching_up
         self.declared: Declared | None = None
-        """What this node's file asks for; `app.declared_access` keeps it current."""
+        """What this node's file asks for; `app.administration.declared_access` keeps it current."""
 
     def is_current(self) -> bool:
         """Whether this node has a leader, and is not far behind it."""

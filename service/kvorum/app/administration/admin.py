@@ -7,7 +7,7 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.app.last_backup import record_of, record_of_archive
+from kvorum.app.administration.last_backup import record_of, record_of_archive
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.endpoints import join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.load import PEER_PORT_DISTANCE
@@ -21,8 +21,8 @@ from kvorum.security.changes import ACTIONS
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
 
-    from kvorum.app.access import AccessAdministration
-    from kvorum.app.log_feed import LogFeed
+    from kvorum.app.administration.access import AccessAdministration
+    from kvorum.app.administration.log_feed import LogFeed
     from kvorum.cluster.changes import Outcome
     from kvorum.cluster.cluster import Cluster
     from kvorum.config.settings import Settings

@@ -23,7 +23,7 @@ from kvorum.security.declared import read_declared, reconciled
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
-    from kvorum.app.access import AccessAdministration
+    from kvorum.app.administration.access import AccessAdministration
     from kvorum.config.settings import Settings
     from kvorum.observe.metrics import Metric
     from kvorum.security.declared import Declared

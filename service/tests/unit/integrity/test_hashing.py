@@ -6,10 +6,10 @@ import asyncio
 import time
 from typing import TYPE_CHECKING
 
-from kvorum.app import hashing
-from kvorum.app.hashing import ASKED_MAX, StateHasher
 from kvorum.consensus.base.applier import Applier
 from kvorum.consensus.loop.scheduler import Scheduler
+from kvorum.integrity import hashing
+from kvorum.integrity.hashing import ASKED_MAX, StateHasher
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum_sim.memory_engine import MemoryEngine
 

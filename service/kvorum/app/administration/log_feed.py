@@ -10,10 +10,10 @@ from kvorum.consensus.requests.reads import confirm
 from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
 
 if TYPE_CHECKING:
-    from kvorum.app._damage import Damage
-    from kvorum.app.last_backup import BackupRecord
+    from kvorum.app.administration.last_backup import BackupRecord
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
+    from kvorum.integrity.damage import Damage
     from kvorum.storage.wal.segmented_log import SegmentedLog
 
 ANSWER_BYTES: Final = 2 << 20

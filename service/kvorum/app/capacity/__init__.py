@@ -1,0 +1,1 @@
+"""How much a node may store: its `quota`, the `headroom` on its disk, and the watch over its `volume`."""

@@ -1,0 +1,1 @@
+"""Finds and remembers damaged data: the mark (`damage`), the daily `scan`, and the `hashing` for `kvorum verify`."""
