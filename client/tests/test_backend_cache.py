@@ -13,7 +13,7 @@ from types import SimpleNamespace
 import pytest
 
 import kvorum
-from kvorum.app.node import Node
+from kvorum.app import reports
 from kvorum.testing import LocalCluster
 from kvorum_client._toolkit import Inspector
 from kvorum_client.backends._base.session_keys import SessionName
@@ -204,8 +204,10 @@ def test_the_ledger_agrees_with_a_model(kvorum_db, monkeypatch):
 
 def test_a_node_s_volume_keeps_room(tmp_path, monkeypatch):
     """Without a budget or a quota."""
-    sizes = Node._sizes
-    monkeypatch.setattr(Node, "_sizes", lambda node: sizes(node) | {"free_bytes": min(sizes(node)["free_bytes"], 8e6)})
+    sizes = reports.sizes
+    monkeypatch.setattr(
+        reports, "sizes", lambda node: sizes(node) | {"free_bytes": min(sizes(node)["free_bytes"], 8e6)}
+    )
     with kvorum.connect(f"file:{tmp_path}") as db:
         cache, keys = Cache(db), [*map(str, range(40))]
         written = [key for key in keys if cache.set(key, bytes(50_000))]

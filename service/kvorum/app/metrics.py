@@ -1,4 +1,4 @@
-"""Metrics of adapters, which no other room describes; `node.Node.metrics` puts all metrics together."""
+"""Metrics of adapters, which no other room describes; `reports.metrics` puts all metrics together."""
 
 from __future__ import annotations
 

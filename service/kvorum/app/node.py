@@ -12,47 +12,30 @@ import asyncio
 import random
 import secrets
 import time
-from contextlib import ExitStack, closing
+from contextlib import closing
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 import structlog
 
-import kvorum
-from kvorum.app.administration.last_backup import BackupRecord, restored_from
+from kvorum.app import reports
+from kvorum.app.administration.last_backup import BackupRecord
 from kvorum.app.administration.log_feed import LogFeed
 from kvorum.app.administration.overview import Overview
 from kvorum.app.capacity.headroom import Headroom
 from kvorum.app.capacity.quota import StoreQuota
 from kvorum.app.capacity.volume import VolumeWatch
-from kvorum.app.descriptors import clients_max, http_max, raise_limit
-from kvorum.app.directory import open_directory
-from kvorum.app.encryption import Encryption, credentials_of
-from kvorum.app.metrics import (
-    identity_metrics,
-    lease_metrics,
-    link_metrics,
-    log_metrics,
-    read_metrics,
-    reserve_metrics,
-    store_metrics,
-    volume_metrics,
-)
-from kvorum.app.rooms import connect_rooms
-from kvorum.cache.metrics import cache_metrics
+from kvorum.app.descriptors import http_max, raise_limit
+from kvorum.app.encryption import Encryption
+from kvorum.app.files import NodeFiles
+from kvorum.app.room_settings import consensus_settings, first_configuration, routing_settings, thrift_settings
+from kvorum.app.rooms import Rooms, connect_rooms
 from kvorum.cluster.birth import Listed
-from kvorum.cluster.place import check_place
-from kvorum.config._ports import check_ports
 from kvorum.consensus.base import frames
-from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
-from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
-from kvorum.consensus.driver.entrance import check_log_fits
+from kvorum.consensus.base.settings import Dependencies
 from kvorum.consensus.loop.scheduler import Scheduler
-from kvorum.consensus.metrics import consensus_metrics
-from kvorum.core.algorithms import ALGORITHMS, AlgorithmSettings
-from kvorum.core.cluster import Configuration, Member
-from kvorum.core.cluster_version import NEWEST
+from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.life import FIRST_INDEX_MAX, first_index
 from kvorum.integrity.damage import Damage, with_advice
@@ -62,23 +45,14 @@ from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.keys import Keys
 from kvorum.kubernetes.reviews import Reviews
 from kvorum.kubernetes.scaler import Scaler
-from kvorum.observe.metrics import render
 from kvorum.observe.pauses import CollectorPauses
 from kvorum.peers.tcp import TcpPeerLinks
-from kvorum.restore._inspection import Contents, inspect_directory
-from kvorum.routing.manager import RoutingSettings
 from kvorum.security.access import proof_of_account
-from kvorum.security.service_accounts import KEYS_FILE, ServiceAccounts
-from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.security.service_accounts import ServiceAccounts
+from kvorum.storage import layout
 from kvorum.storage._peer_notes import PeerNotesFile
-from kvorum.storage.engines import open_engine
 from kvorum.storage.free_space import FreeSpace
-from kvorum.storage.staging import StagedStores
-from kvorum.storage.wal.segmented_log import SegmentedLog
-from kvorum.storage.wal.system import pinned
-from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.server import ThriftServer
-from kvorum.thrift.settings import ThriftSettings
 from kvorum_idl._clock import machine_ns, monotonic
 
 if TYPE_CHECKING:
@@ -112,24 +86,8 @@ STORE_RESUME_S: Final = 60.0
 """RocksDB resumes within seconds once there is space again. If it has not after this long, only a restart helps."""
 
 
-def first_configuration(settings: Settings) -> Configuration:
-    """The members that the configuration file lists, in the same order on every node; for a pod, the pod alone."""
-    if settings.pod is not None:
-        return Configuration.of([settings.pod.member(settings.node_id)])
-    peers = settings.peer_endpoints or ("",)
-    endpoints = zip(settings.client_endpoints, peers, strict=True)
-    return Configuration.of(Member(i, client, peer) for i, (client, peer) in enumerate(endpoints))
-
-
 class Node:
     """Everything one process runs. `start` once, `stop` once."""
-
-    _declared: DeclaredAccess | None = None
-    _restoring: Restoring | None = None
-    _scan: Scan | None = None
-    _store_stuck_since: float | None = None
-    is_awaited = False
-    """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
     def __init__(
         self,
@@ -166,128 +124,95 @@ class Node:
         self._fail = fail
         self._logger = logger or structlog.get_logger("kvorum")
         self._embedded = embedded
-        self._needs_ports = needs_ports
         self._wall_ms = wall_ms or _machine_ms
+        self.is_awaited = False
+        """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
-        self._headroom = Headroom(settings, self.space, embedded=embedded)
-        self._file_sizes = self._headroom.sizes()
+        self.quota = StoreQuota(settings.quota)
+        headroom = Headroom(settings, self.space, embedded=embedded)
         self.descriptors = descriptors or raise_limit()  # before the store opens, which takes a share of them
-        with ExitStack() as undo:
-            self._open_files(undo)
-            undo.pop_all()
-        self._connect_parts()
-        self._volume = VolumeWatch(self.space, self._headroom, self.quota, self.consensus, self.log, self._logger)
+        self.files = files = NodeFiles(
+            settings,
+            headroom,
+            run_on_loop=lambda report: loop.call_soon_threadsafe(self.server.flush_after, report),
+            fail=fail,
+            is_awaited=lambda: self.is_awaited,
+            needs_ports=needs_ports,
+        )
+        self.directory, self.stores, self.executor, self.log = files.directory, files.stores, files.executor, files.log
+        self.links = self._make_links()
+        self.scaler = self._make_scaler()
+        self._peer_notes = PeerNotesFile(self.directory, self._logger)
+        self.scheduler = Scheduler(monotonic, loop.call_soon)
+        self.consensus, self.cluster, self.routing, self.cache = self._make_rooms()
+        self.server: ThriftServer = self._make_server()
+        self.damage = Damage(settings, self.directory, self.consensus, self._logger)
+        self._volume = VolumeWatch(self.space, headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
-        self._backups = BackupRecord(self.executor, self.consensus.standing, self.log)
-        self.consensus.cutter.archived_index = self._backups.archived_index
-        self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes, self.cache.leader.caches)
-        self.server.edge.overview = self._overview.text
-        self.server.edge.store_full = self._volume.full_by
-        self._warning = ALGORITHMS[settings.consensus.algorithm].warning
+        self.backups = BackupRecord(self.executor, self.consensus.standing, self.log)
+        status, sizes = partial(reports.status, self), partial(reports.sizes, self)
+        self._overview = Overview(self.consensus, self.server.edge, status, sizes, self.cache.leader.caches)
+        self._connect_parts()
         self.started = False
         """Whether the ports are open. The log may still be replayed: readiness tells."""
         self.http: ObserveServer | None = None
+        self.declared: DeclaredAccess | None = None
+        self.restoring: Restoring | None = None
+        self.scan: Scan | None = None
         self._followers: list[Follower] = []
         self._flushing: asyncio.Future[None] | None = None
-        self._space_timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._store_stuck_since: float | None = None
 
-    def _connect_parts(self) -> None:
-        """Make what stands between the files and the ports."""
-        settings, loop = self.settings, self._loop
-        peers = dict(enumerate(settings.peer_endpoints))
-        self.links = (
-            TcpPeerLinks(
-                settings.node_id,
-                settings.peer_port or 0,
-                peers,
-                chance=random.Random(),
-                hosts=settings.deployment.listen,
-            )
-            if settings.multi_node
-            else None
-        )
-        self.scaler: Scaler | None = None
-        if settings.pod is not None:
-            api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
-            self.scaler = Scaler(settings, settings.pod, api, loop, monotonic, random.Random())
-            self.scaler.is_certificate_unusable = self._is_certificate_unusable
-        self._peer_notes = PeerNotesFile(self.directory, self._logger)
-        self.scheduler = Scheduler(monotonic, loop.call_soon)
-        self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
-            _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
+    def _make_links(self) -> TcpPeerLinks | None:
+        settings = self.settings
+        if not settings.multi_node:
+            return None
+        peers, hosts = dict(enumerate(settings.peer_endpoints)), settings.deployment.listen
+        return TcpPeerLinks(settings.node_id, settings.peer_port or 0, peers, chance=random.Random(), hosts=hosts)
+
+    def _make_scaler(self) -> Scaler | None:
+        settings = self.settings
+        if settings.pod is None:
+            return None
+        api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
+        scaler = Scaler(settings, settings.pod, api, self._loop, monotonic, random.Random())
+        scaler.is_certificate_unusable = self.is_certificate_unusable
+        return scaler
+
+    def _make_rooms(self) -> Rooms:
+        return connect_rooms(
+            consensus_settings(self.settings, self.files.sizes.retain_bytes, embedded=self._embedded),
             self._dependencies(),
             self.executor,
-            _routing_settings(settings),
+            routing_settings(self.settings),
             self._listed(),
             _first_index,
             unpatched_ms=_machine_ms if self._embedded else None,
         )
-        self.consensus.upkeep.scale = self._file_sizes.tuning.scale
-        self.server = ThriftServer(
+
+    def _make_server(self) -> ThriftServer:
+        return ThriftServer(
             self.routing,
             self.executor,
-            _thrift_settings(settings, self.descriptors, self._logger),
+            thrift_settings(self.settings, self.descriptors, self._logger),
             self.scheduler,
             wall=lambda: self._wall_ms() / 1000,
             engine_statistics=self._store_statistics,
             on_defect=self._defect,
             logger=self._logger,
         )
-        self.server.edge.cache = self.cache
-        self.consensus.health.on_aside = self.server.step_aside
-        self._damage = Damage(settings, self.directory, self.consensus, self._logger)
 
-    def _open_files(self, undo: ExitStack) -> None:
-        """Open data directory, store and log; ``undo`` closes them again if a later one fails."""
-        settings = self.settings
-        self.directory = open_directory(settings)
-        undo.callback(self.directory.close)
-        self.directory.use_algorithm(settings.consensus.algorithm)
-        if self.directory.cluster_id is None:
-            self.directory.clear()
-        engine = settings.database.engine
-        self.directory.use_engine(engine)
-        contents = inspect_directory(self.directory)
-        self._check_start(contents)
-        self.directory.tidy()
-        tuning = replace(self._file_sizes.tuning, is_awaited=lambda: self.is_awaited)
-        self.stores = StagedStores(self.directory, lambda path: open_engine(engine, path, tuning))
-        undo.callback(self.stores.close)
-        self.quota = StoreQuota(settings.quota)
-        self.executor = KvStoreExecutor(self.stores.engine)
-        self._log_calls = pinned(self.directory.pin)
-        self.log = SegmentedLog.open(
-            self.directory.log_path,
-            # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
-            segment_bytes=int(self._file_sizes.segment_bytes * (1 - head_start(settings.node_id) / 8)),
-            run_on_loop=lambda report: self._loop.call_soon_threadsafe(self.server.flush_after, report),
-            fail=self._fail,
-            system=self._log_calls,
-            installed=self.directory.installed,
-            expendable_index=self.executor.applied_index if self._headroom.on else 0,
-            recovery=contents.recovery,
-        )
-        undo.callback(self.log.close)
-        self.directory.visit.hand_over()
-        if self.directory.installed is not None:
-            self.directory.set_store(self.directory.state_path, None)
-        if self.directory.joining:
-            # An earlier release was interrupted while it joined. Without a log it has promised nothing, and can start
-            # over.
-            self.directory.set_cluster_id(self.directory.cluster_id if self.log.recovered.configurations else None)
-
-    def _check_start(self, contents: Contents) -> None:
-        """Raise StartupError before a file changes, if a later step would refuse to start."""
-        settings, directory = self.settings, self.directory
-        credentials_of(settings)
-        own = first_configuration(settings).member(settings.node_id)
-        for _, members in reversed(contents.log.configurations):  # the advice must fit the newest members
-            check_place(members, directory.incarnation, settings.node_id, own, listed=settings.multi_node)
-        has_cluster = directory.cluster_id is not None and not directory.joining
-        check_log_fits(contents.log, contents.applied_index, has_cluster=has_cluster)
-        if self._needs_ports:
-            check_ports(settings)
+    def _connect_parts(self) -> None:
+        """Give each part what was made after it."""
+        consensus, edge = self.consensus, self.server.edge
+        consensus.upkeep.scale = self.files.sizes.tuning.scale
+        consensus.health.on_aside = self.server.step_aside
+        consensus.cutter.archived_index = self.backups.archived_index
+        edge.cache = self.cache
+        edge.overview = self._overview.text
+        edge.store_full = self._volume.full_by
 
     @property
     def engine(self) -> StorageEngine:
@@ -298,20 +223,9 @@ class Node:
         """The engine's statistics, with the number of keys that clients see."""
         figures = self.engine.statistics()
         keys = figures.keys
-        with self._damage.tolerated():
+        with self.damage.tolerated():
             keys = self.executor.estimate_live_keys(figures.keys)
         return replace(figures, keys=keys)
-
-    def _status_of_data(self) -> dict[str, object]:
-        """Where the data has come from, and whether it is sound."""
-        origin: dict[str, object] = {}
-        with self._damage.tolerated():
-            origin = restored_from(self.stores.engine, self.consensus.standing.cluster_id)
-        return origin | self._damage.status() | (self._scan.status() if self._scan is not None else {})
-
-    def _sizes(self) -> dict[str, int]:
-        stored = self.engine.files().bytes
-        return {"bytes": stored, "quota_bytes": self.quota.limit_bytes, "free_bytes": self.space.free_bytes}
 
     def _listed(self) -> Listed:
         if self.scaler is not None:
@@ -357,8 +271,8 @@ class Node:
         Raises:
             StartupError: A port is taken, or the directory does not fit the cluster.
         """
-        if self._warning:
-            self._logger.warning(self._warning, algorithm=self.settings.consensus.algorithm)
+        if warning := ALGORITHMS[self.settings.consensus.algorithm].warning:
+            self._logger.warning(warning, algorithm=self.settings.consensus.algorithm)
         # Safety: before the HTTP port opens, whose callers need rights too.
         self.server.attach(self._loop)
         if self.settings.http_port is not None:
@@ -367,15 +281,15 @@ class Node:
             from kvorum.app.administration.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
-            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups, self._damage)
+            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups, self.damage)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
                 self.settings.http_port,
-                metrics=self.metrics,
+                metrics=partial(reports.metrics, self),
                 live=lambda: True,  # an answer at all proves that the event loop runs
                 ready=self.consensus.status.readiness,
                 started=lambda: self.started,
-                status=self.status,
+                status=partial(reports.status, self),
                 state_hash=self._state_hasher().at,
                 admin=Administration(
                     self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm, feed
@@ -389,7 +303,7 @@ class Node:
         elif self.settings.access.file is not None or self.settings.cluster.form_closed:
             self._administer_access()
         self._plan_scans()
-        self._watch_space()
+        self._tick()
         if self.encryption is not None:
             self.encryption.watch(self._loop)
         self._offer_backup()
@@ -408,21 +322,24 @@ class Node:
         self.started = True
 
     def _state_hasher(self) -> StateHasher:
-        return StateHasher(self.executor, self.consensus.applier, self.scheduler, self._defect, self._damage.notice)
+        return StateHasher(self.executor, self.consensus.applier, self.scheduler, self._defect, self.damage.notice)
 
     def _plan_scans(self) -> None:
         interval_s, handlers = self.settings.scan.interval_seconds, self.cluster.peers.handlers
         if self._embedded or not interval_s:
             handlers[frames.SCAN] = lambda _peer, _note: None  # its peers may scan
             return
-        from kvorum.integrity.scan import FILE, Scan  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.integrity.scan import Scan  # noqa: PLC0415 - an embedded node must not pay for them
         from kvorum.integrity.scan_reader import Reader  # noqa: PLC0415
 
-        reader, file = Reader(self, self._damage, self._logger), self.directory.pin.route(self.directory.path / FILE)
-        self._scan = Scan(interval_s, self.consensus, reader, file, self._wall_ms, self._logger)
-        handlers[frames.SCAN] = self._scan.note_received
+        reader, file = (
+            Reader(self, self.damage, self._logger),
+            self.directory.pin.route(self.directory.path / layout.SCAN),
+        )
+        self.scan = Scan(interval_s, self.consensus, reader, file, self._wall_ms, self._logger)
+        handlers[frames.SCAN] = self.scan.note_received
         if self.scaler is not None:
-            self._scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)
+            self.scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
@@ -431,7 +348,7 @@ class Node:
 
             events = self.scaler.events if self.scaler is not None else None
             warn_if_ignored(self.settings.restore, self.consensus.standing, self.stores, events)
-            self.cluster.birth.listed.backup = self._restoring = Restoring(
+            self.cluster.birth.listed.backup = self.restoring = Restoring(
                 self.settings, first_configuration(self.settings), self.stores, self.consensus, events
             )
 
@@ -454,8 +371,8 @@ class Node:
         from kvorum.app.administration.declared_access import DeclaredAccess  # noqa: PLC0415
 
         access = AccessAdministration(self.server.edge, self.executor, self.consensus, self.routing)
-        self._declared = DeclaredAccess(self.settings, access, lambda: self.consensus.standing.may_serve)
-        self._followers.append(self._declared)
+        self.declared = DeclaredAccess(self.settings, access, lambda: self.consensus.standing.may_serve)
+        self._followers.append(self.declared)
         return access
 
     def _recognise_pods(self) -> None:
@@ -463,7 +380,7 @@ class Node:
         pod = self.settings.pod if discovery.api else None
         if pod is None and not access.key_sources:
             return
-        file = self.directory.pin.route(self.directory.path / KEYS_FILE)
+        file = self.directory.pin.route(self.directory.path / layout.SERVICE_ACCOUNT_KEYS)
         reviewed = pod is not None and discovery.review_tokens
         accounts = ServiceAccounts(
             discovery.audience, file, reviewed=reviewed, issuers=access.issuers, sources=access.key_sources
@@ -487,13 +404,13 @@ class Node:
             await self.scaler.stop()
         for follower in self._followers:
             await follower.stop()
-        if self._restoring is not None:
-            await self._restoring.stop()
+        if self.restoring is not None:
+            await self.restoring.stop()
         await self.consensus.stop(STOP_GRACE_S)
         self.cluster.peers.promises.note()
         await self._peer_notes.close()
-        if self._space_timer is not None:
-            self._space_timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         if self.encryption is not None:
             self.encryption.stop()
         if self.http is not None:
@@ -503,125 +420,29 @@ class Node:
         self._close_store()
 
     async def _until_files_rest(self) -> None:
-        if self._scan is not None:
-            await self._scan.stop()
+        if self.scan is not None:
+            await self.scan.stop()
         if self._flushing is not None:
             await asyncio.wait([self._flushing])
 
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.halt()
-        if self._space_timer is not None:
-            self._space_timer.cancel()
+        if self._timer is not None:
+            self._timer.cancel()
         try:
             self.log.halt()  # Safety: its thread must not write once another process can open the directory
         finally:
             self._close_store()
 
     def _close_store(self) -> None:
-        with closing(self.directory), self._damage.tolerated(), closing(self.stores):
-            self.check_directory()
+        with closing(self.directory), self.damage.tolerated(), closing(self.stores):
+            self.files.check()
             if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
                 self.consensus.upkeep.finish(LAST_SWEEP_S)
 
-    def check_directory(self) -> None:
-        """Raise `DirectoryLostError` if the data directory was deleted, moved or replaced; from any thread."""
-        self.directory.pin.check()
-        self._log_calls.check()
-
-    def metrics(self) -> bytes:
-        """What `GET /metrics` answers, in Prometheus text format (docs/operations/metrics.md)."""
-        return render(
-            [
-                lambda: identity_metrics(self.consensus, self.directory.incarnation),
-                lambda: read_metrics(self.settings.reads.consistency_level),
-                self.pauses.metrics,
-                lambda: consensus_metrics(self.consensus),
-                self.cluster.metrics,
-                lambda: log_metrics(self.log),
-                lambda: store_metrics(
-                    self.engine, self.executor, self.quota, self.consensus.upkeep, self._limits_used()
-                ),
-                lambda: reserve_metrics(self.consensus.proposals.reserve),
-                lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
-                lambda: cache_metrics(self.cache.leader.caches, named=self._metrics_show_names()),
-                lambda: volume_metrics(self.directory.path),
-                self._backups.metrics,
-                self._damage.metrics,
-                lambda: self._scan.metrics() if self._scan is not None else (),
-                lambda: edge_metrics(self.server),
-                lambda: self._declared.metrics() if self._declared is not None else (),
-                lambda: link_metrics(self.links) if self.links is not None else (),
-                lambda: self.encryption.metrics() if self.encryption is not None else (),
-                lambda: self.scaler.metrics() if self.scaler is not None else (),
-            ]
-        )
-
-    def _limits_used(self) -> dict[str, float]:
-        connections = self.server.connection_count / self.server.settings.connections_max
-        return {**self.executor.limits_used(), "connections": connections}
-
-    def _metrics_show_names(self) -> bool:
-        """`/metrics` needs no token, and the name of a cache counts as a key."""
-        names = self.settings.http.queue_names
-        return names == "always" or (names == "open" and not self.server.edge.access.closed)
-
-    def status(self) -> dict[str, object]:
-        """What `GET /status` answers: what `kvorum status` shows, for this node."""
-        report = self.consensus.status.report()
-        return {
-            "node_id": report.node_id,
-            "version": kvorum.__version__,
-            "cluster_id": (self.consensus.standing.cluster_id or b"").hex(),
-            "cluster_version": self.consensus.standing.cluster_version,
-            "algorithm": self.settings.consensus.algorithm,
-            "engine": self.directory.engine,
-            "read_consistency": self.settings.reads.consistency_level,
-            **({"warning": self._warning} if self._warning else {}),
-            "incarnation": f"{self.directory.incarnation:016x}",
-            "role": report.role,
-            "membership": self.consensus.standing.membership,
-            "term": report.term,
-            "leader_id": report.leader_id,
-            "leader_endpoint": report.leader_endpoint,
-            "commit_index": report.commit_index,
-            "applied_index": report.applied_index,
-            "uptime_seconds": int(report.uptime_s),
-            "members": [
-                {
-                    "node_id": member.node_id,
-                    "client_endpoint": member.client_endpoint,
-                    "voter": member.voter,
-                    "health": member.health,
-                    "sickness": member.sickness,
-                    "aside": member.aside,
-                    "is_leader": member.is_leader,
-                    "last_contact_s": member.last_contact_age_s,
-                }
-                for member in report.members
-            ],
-            "connections": {
-                "open": self.server.connection_count,
-                "limit": self.server.settings.connections_max,
-                "set_by": self.server.settings.connections_set_by,
-            },
-            "certificate_unusable": self._is_certificate_unusable(),
-            "checks": dict(self.consensus.status.readiness()),
-            "stopping": self.consensus.standing.stops_soon,
-            **self._backups.status(),
-            **self._status_of_data(),
-            **self.cluster.status(),
-            **(self._restoring.status() if self._restoring is not None else {}),
-            **({"access": self._declared.status()} if self._declared is not None else {}),
-            **(
-                {"advice": self.consensus.standing.advice}
-                if self.consensus.standing.advice and report.leader_id is None
-                else {}
-            ),
-            **({"kubernetes": self.scaler.status()} if self.scaler is not None else {}),
-        }
-
-    def _is_certificate_unusable(self) -> bool:
+    def is_certificate_unusable(self) -> bool:
+        """Whether this node has a certificate that it cannot use."""
         return self.encryption is not None and self.encryption.credentials.is_bad
 
     def _wanted(self, node_id: NodeId) -> bool:
@@ -637,7 +458,7 @@ class Node:
                 done()
             elif isinstance(error, OutOfSpaceError):
                 self.consensus.applier.flush_refused()
-            elif self._damage.notice(error):
+            elif self.damage.notice(error):
                 self.consensus.applier.flush_failed(error)
             else:
                 self._fail(error)
@@ -645,18 +466,22 @@ class Node:
         self._flushing = self._loop.run_in_executor(None, self.engine.flush)
         self._flushing.add_done_callback(finished)
 
-    def _watch_space(self) -> None:
-        """Report whether the disk reserve is intact; end the process if the log is gone or the store stays stopped."""
+    def _tick(self) -> None:
+        """Drive the parts that have no timer of their own. End the process if its directory is gone."""
         try:
-            self.check_directory()
+            self.files.check()
         except StorageFailedError as error:
             self._fail(error)
             return
         self._volume.look()
-        self._damage.look()
-        if self._scan is not None:
-            self._scan.look()
+        self.damage.look()
+        if self.scan is not None:
+            self.scan.look()
         self._overview.look()
+        self._end_if_store_stays_stopped()
+        self._timer = self._loop.call_later(SPACE_LOOK_S, self._tick)
+
+    def _end_if_store_stays_stopped(self) -> None:
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:
             self._store_stuck_since = None
@@ -669,22 +494,21 @@ class Node:
                 "Check whether a disk quota applies"
             )
             self._fail(StorageFailedError(msg))
-        self._space_timer = self._loop.call_later(SPACE_LOOK_S, self._watch_space)
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
-        if self._damage.notice(error) and not self.consensus.standing.is_sole_voter:
+        if self.damage.notice(error) and not self.consensus.standing.is_sole_voter:
             return  # its peers may need its vote
         if isinstance(error, (StorageFailedError, AssertionError)):
             self.end(error)
 
     def notice_damage(self, error: BaseException) -> bool:
         """Whether damage has caused the error of a read. If so, the store is marked."""
-        return self._damage.notice(error)
+        return self.damage.notice(error)
 
     def end(self, error: BaseException) -> None:
         """End the node. If damage is the cause, the next start knows it."""
-        self._damage.notice(error)
+        self.damage.notice(error)
         self._fail(with_advice(error, self.settings))
 
 
@@ -703,79 +527,3 @@ def _first_index() -> Index:
         )
         raise StartupError(msg)
     return index
-
-
-def _consensus_settings(settings: Settings, retain_bytes: int, *, embedded: bool) -> ConsensusSettings:
-    consensus, cluster, counts_downtime = settings.consensus, settings.cluster, settings.expiry.count_downtime
-    return ConsensusSettings(
-        node_id=settings.node_id,
-        configuration=first_configuration(settings),
-        algorithm=consensus.algorithm,
-        timings=AlgorithmSettings(
-            election_timeout_s=consensus.election_timeout_ms / 1000,
-            heartbeat_s=settings.heartbeat_interval_ms / 1000,
-            max_batch_entries=consensus.max_batch_size,
-        ),
-        leader_wait_s=settings.leader_wait_s,
-        outstanding_max=consensus.max_outstanding_proposals,
-        node_timeout_s=cluster.node_timeout_ms / 1000,
-        health_check_interval_s=cluster.health_check_interval_ms / 1000,
-        steps_aside=cluster.step_aside,
-        retention=RetentionSettings(
-            retention_s=settings.mvcc.retention_seconds,
-            session_idle_s=settings.sessions.idle_timeout_seconds,
-            sessions_max=settings.sessions.max_sessions,
-            erase_after_s=settings.mvcc.erase_after_seconds,
-        ),
-        time=TimeSettings(count_downtime=counts_downtime, machine_clock=embedded and counts_downtime),
-        retain_entries=settings.wal.retain_entries,
-        retain_bytes=retain_bytes,
-        # The log is cut only after a flush.
-        flush_bytes=max(1, FLUSH_BYTES * retain_bytes // settings.wal.retain_bytes),
-        version=kvorum.__version__,
-        cluster_version_max=min(NEWEST, cluster.version_max or NEWEST),
-    )
-
-
-def _routing_settings(settings: Settings) -> RoutingSettings:
-    return RoutingSettings(
-        consistency_level=settings.reads.consistency_level,
-        allow_stale_reads=settings.reads.allow_stale_reads,
-        max_staleness_s=settings.reads.max_staleness_ms / 1000,
-        follower_writes=settings.routing.follower_writes,
-        leader_wait_s=settings.leader_wait_s,
-        future_version_wait_s=settings.future_version_wait_s,
-        cache_bytes=settings.cache.max_bytes,
-    )
-
-
-def _thrift_settings(
-    settings: Settings, descriptors: int, logger: structlog.typing.FilteringBoundLogger
-) -> ThriftSettings:
-    limits = settings.limits
-    connections_max = clients_max(limits.max_connections, descriptors)
-    lacks_files = connections_max < limits.max_connections
-    if lacks_files:
-        logger.warning(
-            "fewer clients than configured can connect: raise the limit on open files (ulimit -n)",
-            connections=connections_max,
-            configured=limits.max_connections,
-            open_files=descriptors,
-        )
-    return ThriftSettings(
-        port=settings.client_port,
-        hosts=settings.deployment.listen,
-        request_timeout_s=settings.request_timeout_s,
-        leader_wait_s=settings.leader_wait_s,
-        key_bytes_max=limits.max_key_bytes,
-        value_bytes_max=limits.max_value_bytes,
-        transaction_bytes_max=limits.max_transaction_bytes,
-        transaction_operations_max=limits.max_transaction_operations,
-        conflict_items_max=limits.max_conflict_items,
-        message_bytes_max=limits.max_message_bytes,
-        response_bytes_max=limits.max_response_bytes,
-        connections_max=connections_max,
-        connections_set_by="ulimit -n" if lacks_files else "[limits] max_connections",
-        faults_enabled=settings.faults.enabled,
-        tls_required=settings.tls.required,
-    )

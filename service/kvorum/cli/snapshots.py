@@ -297,9 +297,9 @@ def _restore(target: Target, backup: Backup, settings: Settings, *, keep_expired
 
 
 def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest:
-    from kvorum.app.node import first_configuration
+    from kvorum.app.room_settings import first_configuration
     from kvorum.restore.new_cluster import restore as fill
-    from kvorum.storage.data_directory import RESTORING
+    from kvorum.storage.layout import RESTORING
 
     try:
         with reading("restoring", backup) as (chunks, tail):

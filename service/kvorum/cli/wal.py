@@ -15,6 +15,7 @@ from kvorum.cli.members import ANSWER_MARGIN_S
 from kvorum.cli.output import console, fail, print_json, usage_error
 from kvorum.cli.target import OUTPUT, Target, cluster, target_from, timeout_option
 from kvorum.core.exit_codes import ExitCode
+from kvorum.storage.layout import LOG
 
 if TYPE_CHECKING:
     from kvorum.storage.wal.inspect import LogDescription, SegmentDescription
@@ -37,7 +38,7 @@ def inspect_wal(target: Target, directory: Directory) -> int:
         )
     description = inspect_log(directory)
     if not description.segments:
-        inside = directory / "log"
+        inside = directory / LOG
         hint = f"; did you mean {inside}?" if inside.is_dir() else ""
         fail(f"{directory} holds no log segments{hint}")
     if target.json:

@@ -38,6 +38,7 @@ from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_se
 from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
+from kvorum.storage.layout import LOCK
 from kvorum.storage.pin import explained
 
 if TYPE_CHECKING:
@@ -176,7 +177,7 @@ class EmbeddedNode:
         """If its directory was deleted, moved or replaced, stop now and wait for that; it may not have noticed yet."""
         if self._node is not None and self._opened.done() and self._serves():
             try:
-                self._node.check_directory()
+                self._node.files.check()
             except StorageFailedError as error:
                 self._fail(error)
                 wait((self._ended,), STOP_S)
@@ -495,7 +496,7 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
 def holder_of(directory: Path) -> str:
     """The id of the process that has opened a directory last."""
     try:
-        return (directory / NODE / "kvorum.lock").read_text().strip() or "unknown"
+        return (directory / NODE / LOCK).read_text().strip() or "unknown"
     except OSError:
         return "unknown"
 

@@ -20,15 +20,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import StartupError
 from kvorum.storage.kernel_lock import kernel_lock
-from kvorum.storage.ownership import hand_over, make_directories, owner_of
+from kvorum.storage.layout import LOG, SOCKET, owner_of
+from kvorum.storage.ownership import hand_over, make_directories
 from kvorum_idl._clock import sleep
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Iterator
 
-SOCKET: Final = "kvorum.sock"
-LOG: Final = "log"
 ADDRESS_BYTES_MAX: Final = 103
 """The longest path of a socket on macOS; Linux takes four bytes more."""
 DESCRIPTORS: Final = Path("/proc/self/fd")

@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded import node as embedded
 from kvorum.embedded.node import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
-from kvorum.embedded.owner_socket import LOG, SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
+from kvorum.embedded.owner_socket import Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
 from kvorum.storage.data_directory import DirectoryInUseError
+from kvorum.storage.layout import LOG, SOCKET
 from kvorum.storage.pin import leads_to
 from kvorum_idl._clock import monotonic, sleep
 

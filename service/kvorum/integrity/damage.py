@@ -20,6 +20,7 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.core.status import Sickness
 from kvorum.observe.metrics import gauge
 from kvorum.observe.sickness import advise_on_damage
+from kvorum.storage.layout import DAMAGE_MARK
 from kvorum.storage.ownership import sync_directory
 from kvorum.storage.pin import explained
 
@@ -33,8 +34,7 @@ if TYPE_CHECKING:
     from kvorum.observe.metrics import Metric
     from kvorum.storage.data_directory import DataDirectory
 
-MARK: Final = "DAMAGED"
-_UNKNOWN_CAUSE: Final = f"the store's file {MARK} does not say what was found"
+_UNKNOWN_CAUSE: Final = f"the store's file {DAMAGE_MARK} does not say what was found"
 _STORE_OF_TABLE: Final = re.compile(r"/(state[.0-9]*)/[0-9]+\.sst")
 
 
@@ -142,7 +142,7 @@ class Damage:
 
     def _read(self) -> str | None:
         try:
-            text = self._directory.pin.route(self._store / MARK).read_text("utf-8", "replace")
+            text = self._directory.pin.route(self._store / DAMAGE_MARK).read_text("utf-8", "replace")
         except FileNotFoundError:
             return None
         except OSError:
@@ -150,7 +150,7 @@ class Damage:
         return text.strip() or _UNKNOWN_CAUSE
 
     def _write(self) -> None:
-        path = self._directory.pin.route(self._store / MARK)
+        path = self._directory.pin.route(self._store / DAMAGE_MARK)
         with contextlib.suppress(OSError), path.open("w", encoding="utf-8", errors="replace") as file:
             print(self._standing.damage, file=file, flush=True)
             os.fsync(file.fileno())

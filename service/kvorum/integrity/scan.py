@@ -31,8 +31,6 @@ if TYPE_CHECKING:
     from kvorum.integrity.scan_reader import Reader
     from kvorum.observe.metrics import Metric
 
-FILE: Final = "scan"
-
 REPEAT_S: Final = 5.0
 """How often a node judges the notes and sends its own, even if nothing has changed."""
 

@@ -40,8 +40,9 @@ from kvorum.statemachine.rows.layout import (
     unpack_state,
 )
 from kvorum.statemachine.upkeep.transfer import Import
-from kvorum.storage.data_directory import RESTORING, DataDirectory
+from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.layout import IDENTITY, RESTORING
 from kvorum.storage.ownership import make_directories, sync_directory
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
@@ -57,7 +58,6 @@ if TYPE_CHECKING:
     from kvorum.core.ports import StorageEngine
     from kvorum.statemachine.upkeep.transfer import StreamCheck
 
-_IDENTITY: Final = "kvorum.json"
 _OWN: Final = frozenset({"lost+found"})
 
 
@@ -282,7 +282,7 @@ def _date_clock(engine: StorageEngine, time_ms: int | None) -> None:
 
 def _move_up(draft: Path, path: Path) -> None:
     """Move the files to their place. The identity file comes last: with it the directory counts as complete."""
-    for entry in sorted(draft.iterdir(), key=lambda entry: entry.name == _IDENTITY):
+    for entry in sorted(draft.iterdir(), key=lambda entry: entry.name == IDENTITY):
         sync_directory(path)
         entry.rename(path / entry.name)
     draft.rmdir()

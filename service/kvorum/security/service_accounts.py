@@ -24,9 +24,6 @@ ALGORITHMS: Final = ("RS256", "RS384", "RS512", "ES256", "ES384", "ES512")
 CLOCKS_S: Final = 10.0
 """How far the wall clocks of the API server and of this node may differ."""
 
-KEYS_FILE: Final = "service-account-keys.json"
-"""In the data directory."""
-
 KEYS_MAX: Final = 64
 """Of each source."""
 

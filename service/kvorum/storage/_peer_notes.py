@@ -10,11 +10,11 @@ import asyncio
 import json
 import zlib
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from kvorum.core._peer_note import PeerNote
 from kvorum.core.errors import KvorumError
-from kvorum.storage.data_directory import _replace
+from kvorum.storage.layout import PEER_NOTES, write_atomically
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -24,16 +24,13 @@ if TYPE_CHECKING:
 
     from kvorum.storage.data_directory import DataDirectory
 
-_FILE: Final = "peers.json"
-_DRAFT: Final = "peers.json.new"
-
 
 class PeerNotesFile:
     """Reads the notes at a start, and writes them in a thread."""
 
     def __init__(self, directory: DataDirectory, logger: structlog.typing.FilteringBoundLogger) -> None:
         self._directory = directory
-        self._file = directory.path / _FILE
+        self._file = directory.path / PEER_NOTES
         self._logger = logger
         self._writer = ThreadPoolExecutor(max_workers=1, thread_name_prefix="kvorum-peer-notes")
         self._last_write: Future[None] | None = None
@@ -51,7 +48,7 @@ class PeerNotesFile:
         except FileNotFoundError:
             return ()
         except (OSError, ValueError, TypeError, KeyError) as error:
-            text = f"{_FILE} cannot be read: this node may miss that a peer runs on an older copy of its data"
+            text = f"{PEER_NOTES} cannot be read: this node may miss that a peer runs on an older copy of its data"
             self._logger.warning(text, error=str(error))
             return ()
 
@@ -71,11 +68,12 @@ class PeerNotesFile:
 
     def _store(self, document: object) -> None:
         try:
-            path = self._path()
-            _replace(path, path.with_name(_DRAFT), document, indent=None)  # only unindented JSON is encoded in C
+            write_atomically(
+                self._path(), json.dumps(document).encode() + b"\n"
+            )  # only unindented JSON is encoded in C
         except (OSError, KvorumError) as error:
             if not self._is_failing:
-                self._logger.warning("the notes on the peers cannot be written", file=_FILE, error=str(error))
+                self._logger.warning("the notes on the peers cannot be written", file=PEER_NOTES, error=str(error))
             self._is_failing = True
         else:
             self._is_failing = False

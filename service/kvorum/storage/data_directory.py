@@ -1,16 +1,7 @@
 """
 A node's data directory: its identity, its lock, and where log and store are in it.
 
-::
-
-    kvorum.lock    locked (flock) while a process uses the directory; holds its process id
-    kvorum.json    identity: format, incarnation, cluster id (docs/formats/log.md)
-    store.json     which directory is the store, and of which engine; without it, ``state`` and the default engine
-    log/           consensus log
-    peers.json     how far the peers have come (`_peer_notes`); optional
-    service-account-keys.json    public keys of Kubernetes (`security.service_accounts`); may be deleted
-    state/         storage engine; ``state.1`` and so on after snapshots were installed
-
+`layout` names its files.
 This module does not read ``log/`` or ``state*/``. An open directory is reached only through its `pin`.
 """
 
@@ -20,7 +11,6 @@ import errno
 import fcntl
 import json
 import os
-import re
 import secrets
 import shutil
 import zlib
@@ -32,8 +22,23 @@ from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
 from kvorum.storage.kernel_lock import kernel_lock
-from kvorum.storage.ownership import LOCK, Visit, denied, hand_over, make_directories, owner_of, sync_directory
+from kvorum.storage.layout import (
+    DRAFT_SUFFIX,
+    FIRST_STORE,
+    IDENTITY,
+    LOCK,
+    LOG,
+    LOG_BEFORE,
+    LOG_DRAFT,
+    RESTORING,
+    STORE_NAME,
+    STORE_POINTER,
+    owner_of,
+    write_atomically,
+)
+from kvorum.storage.ownership import denied, hand_over, make_directories, sync_directory
 from kvorum.storage.pin import Pin, explained
+from kvorum.storage.visit import Visit
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,21 +48,10 @@ if TYPE_CHECKING:
 
 FORMAT: Final = 1
 CLUSTER_ID_BYTES: Final = 16
-RESTORING: Final = "restoring"
-"""Subdirectory in which a snapshot is restored; its files move up when all of them are complete."""
-_IDENTITY: Final = "kvorum.json"
-_IDENTITY_DRAFT: Final = "kvorum.json.new"
-_STORE: Final = "store.json"
-_STORE_DRAFT: Final = "store.json.new"
-_LOG: Final = "log"
-_LOG_DRAFT: Final = "log.new"
-_LOG_BEFORE: Final = "log.old"
-_STATE: Final = "state"
 _JOINING: Final = "joining"
 _REMOVED: Final = "removed"
 _DOUBTED: Final = "doubted"
-_STORE_NAME: Final = re.compile(r"state(?:\.([1-9][0-9]*))?")
-_HALF_MADE: Final = frozenset({_IDENTITY_DRAFT, LOCK, "lost+found"})
+_HALF_MADE: Final = frozenset({IDENTITY + DRAFT_SUFFIX, LOCK, "lost+found"})
 """Files that an interrupted creation, or mkfs, may have left in an otherwise empty directory."""
 
 
@@ -72,7 +66,7 @@ class DirectoryInUseError(StartupError):
 
 def is_data_directory(path: Path) -> bool:
     """Whether a node keeps its data there; changes nothing."""
-    return os.path.isfile(path / _IDENTITY)  # noqa: PTH113 - False also where it may not look
+    return os.path.isfile(path / IDENTITY)  # noqa: PTH113 - False also where it may not look
 
 
 class Identity(NamedTuple):
@@ -100,7 +94,7 @@ class DataDirectory:
         self.pin = pin
         self.path = pin.path
         """For messages. It may lead to another directory by now, and so may the other paths: see `Pin.route`."""
-        self.log_path = pin.path / _LOG
+        self.log_path = pin.path / LOG
         self._store, self.installed, self.engine = _read_store(self._here)
         """``installed`` is the snapshot from which the store was installed, until the log continues after it;
         ``engine`` is the storage engine of the store."""
@@ -160,14 +154,14 @@ class DataDirectory:
     @classmethod
     def _take(cls, pin: Pin) -> DataDirectory:
         path = pin.route(pin.path)
-        if not (path / _IDENTITY).exists():
+        if not (path / IDENTITY).exists():
             _refuse_foreign(path)
         owner = owner_of(path)
         lock = _locked(path)
         with ExitStack() as undo:
             undo.callback(_unlock, lock)
             hand_over(path / LOCK, owner)
-            if not (path / _IDENTITY).exists():
+            if not (path / IDENTITY).exists():
                 # Nonzero: an incarnation of 0 means "not known yet" everywhere else.
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(pin, lock, *_read_identity(path))
@@ -207,8 +201,8 @@ class DataDirectory:
 
     def missing_store_file(self) -> Path:
         """Which file to ask for if `state_path` holds no store."""
-        if not (self._here / _STORE).exists() and any(self._here.glob(f"{_STATE}.*")):
-            return self.path / _STORE
+        if not (self._here / STORE_POINTER).exists() and any(self._here.glob(f"{FIRST_STORE}.*")):
+            return self.path / STORE_POINTER
         return self.state_path / "CURRENT" if self.pin.route(self.state_path).exists() else self.state_path
 
     def check_own_files(self) -> None:
@@ -220,8 +214,8 @@ class DataDirectory:
             StartupError: A file is damaged.
         """
         _read_identity(self._here)
-        if (self._store, self.engine) != (_STATE, DEFAULT_ENGINE):
-            (self._here / _STORE).stat()
+        if (self._store, self.engine) != (FIRST_STORE, DEFAULT_ENGINE):
+            (self._here / STORE_POINTER).stat()
         _read_store(self._here)
 
     @staticmethod
@@ -279,9 +273,9 @@ class DataDirectory:
 
     def new_store_path(self) -> Path:
         """A new name for the next store's directory."""
-        numbers = (_STORE_NAME.fullmatch(entry.name) for entry in self._here.iterdir())
+        numbers = (STORE_NAME.fullmatch(entry.name) for entry in self._here.iterdir())
         used = [int(found.group(1) or 0) for found in numbers if found]
-        return self.path / f"{_STATE}.{max(used, default=0) + 1}"
+        return self.path / f"{FIRST_STORE}.{max(used, default=0) + 1}"
 
     def set_store(self, path: Path, installed: Manifest | None) -> None:
         """
@@ -319,7 +313,7 @@ class DataDirectory:
     def remove_other_stores(self) -> None:
         """Delete all store directories except the current one."""
         for entry in list(self._here.iterdir()):
-            if entry.name != self._store and _STORE_NAME.fullmatch(entry.name):
+            if entry.name != self._store and STORE_NAME.fullmatch(entry.name):
                 shutil.rmtree(self.pin.release(self.path / entry.name))
 
     @property
@@ -356,14 +350,14 @@ class DataDirectory:
             StorageFailedError: The disk refuses.
         """
         here = self._here
-        draft = here / _LOG_DRAFT
+        draft = here / LOG_DRAFT
         try:
             try:
                 _settle_log(here)
                 draft.mkdir()
                 write(draft)
                 self._keep(cluster_id, self._marks)
-                for old, new in ((self.pin.release(self.log_path), here / _LOG_BEFORE), (draft, here / _LOG)):
+                for old, new in ((self.pin.release(self.log_path), here / LOG_BEFORE), (draft, here / LOG)):
                     old.rename(new)
                     sync_directory(here)
             finally:
@@ -483,7 +477,7 @@ class DataDirectory:
     @staticmethod
     def is_at(path: Path) -> bool:
         """Whether a path is a data directory; unlike `open`, this never creates one."""
-        return (path / _IDENTITY).is_file()
+        return (path / IDENTITY).is_file()
 
     def close(self) -> None:
         """Release the lock; the object must not be used afterwards, except to close it again."""
@@ -522,22 +516,22 @@ def check_engine(path: Path, wanted: str) -> None:
         f"the store in data directory {path} was written by {engine}, and [database] engine is {wanted}, which cannot "
         f"read it: set it to {engine}. To change the engine of this node, {REBUILD}"
     )
-    if not (path / _STORE).exists():
-        msg += f". If {wanted} did write the store, {_STORE} is missing: give the node that file back"
+    if not (path / STORE_POINTER).exists():
+        msg += f". If {wanted} did write the store, {STORE_POINTER} is missing: give the node that file back"
     raise StartupError(explained(msg))
 
 
 def _put_log_back(path: Path) -> None:
     """If `DataDirectory.replace_log` ended between its renames, the old log counts."""
-    if (path / _LOG_BEFORE).exists() and not (path / _LOG).exists():
-        (path / _LOG_BEFORE).rename(path / _LOG)
+    if (path / LOG_BEFORE).exists() and not (path / LOG).exists():
+        (path / LOG_BEFORE).rename(path / LOG)
         sync_directory(path)
 
 
 def _settle_log(path: Path) -> None:
     """Delete what `DataDirectory.replace_log` has left."""
     _put_log_back(path)
-    for name in (_LOG_BEFORE, _LOG_DRAFT):
+    for name in (LOG_BEFORE, LOG_DRAFT):
         if (path / name).exists():
             shutil.rmtree(path / name)
 
@@ -573,7 +567,7 @@ def _refuse_foreign(path: Path) -> None:
     foreign = sorted({entry.name for entry in path.iterdir()} - _HALF_MADE)
     if foreign:
         msg = (
-            f"data directory {path} is not empty and was not made by kvorum (no {_IDENTITY}; it holds "
+            f"data directory {path} is not empty and was not made by kvorum (no {IDENTITY}; it holds "
             f"{', '.join(foreign[:3])}{' ...' if len(foreign) > 3 else ''}); "
             "set [database] base_path to an empty directory, or restore its identity file"
         )
@@ -643,22 +637,15 @@ def _write_identity(
         **({} if algorithm == DEFAULT else {"algorithm": algorithm}),
         "crc32": _checksum(spelt, cluster, marks, algorithm),
     }
-    _replace(path / _IDENTITY, path / _IDENTITY_DRAFT, identity)
+    _write_json(path / IDENTITY, identity)
 
 
-def _replace(target: Path, draft: Path, document: object, indent: int | None = 2) -> None:
-    draft.unlink(missing_ok=True)  # it may be another user's, or a link
-    with draft.open("x", encoding="ascii") as file:
-        file.write(json.dumps(document, indent=indent) + "\n")
-        file.flush()
-        os.fsync(file.fileno())
-    hand_over(draft, owner_of(target.parent))
-    draft.rename(target)
-    sync_directory(target.parent)
+def _write_json(file: Path, document: object) -> None:
+    write_atomically(file, json.dumps(document, indent=2).encode() + b"\n")
 
 
 def _read_identity(path: Path) -> tuple[Incarnation, bytes | None, frozenset[str], str]:
-    file = path / _IDENTITY
+    file = path / IDENTITY
     try:
         identity = json.loads(file.read_bytes())
         version = identity["format"]
@@ -693,13 +680,13 @@ def _write_store(path: Path, name: str, installed: Manifest | None, engine: str)
         **({} if engine == DEFAULT_ENGINE else {"engine": engine}),
         "crc32": _store_checksum(name, spelt, engine),
     }
-    _replace(path / _STORE, path / _STORE_DRAFT, pointer)
+    _write_json(path / STORE_POINTER, pointer)
 
 
 def _read_store(path: Path) -> tuple[str, Manifest | None, str]:
-    file = path / _STORE
+    file = path / STORE_POINTER
     if not file.exists():
-        return _STATE, None, DEFAULT_ENGINE
+        return FIRST_STORE, None, DEFAULT_ENGINE
     try:
         pointer = json.loads(file.read_bytes())
         if pointer["format"] != FORMAT:
@@ -707,7 +694,7 @@ def _read_store(path: Path) -> tuple[str, Manifest | None, str]:
             raise StartupError(msg)
         name, installed = pointer["directory"], pointer["installed"]
         engine = str(pointer.get("engine", DEFAULT_ENGINE))
-        if pointer["crc32"] != _store_checksum(name, installed, engine) or not _STORE_NAME.fullmatch(name):
+        if pointer["crc32"] != _store_checksum(name, installed, engine) or not STORE_NAME.fullmatch(name):
             msg = "checksum does not match"
             raise ValueError(msg)
         return name, Manifest.decode(bytes.fromhex(installed)) if installed is not None else None, engine

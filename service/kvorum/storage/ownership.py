@@ -11,25 +11,13 @@ import contextlib
 import errno
 import os
 import stat
-import threading
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-LOCK: Final = "kvorum.lock"
-LOOK_S: Final = 0.25
-"""How often new files are handed over while the directory is open, for the process may be killed."""
 _CANNOT_SYNC: Final = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP})
 """This user may not read the directory, or its file system syncs no directories."""
-
-
-def owner_of(path: Path) -> os.stat_result:
-    """Whose data directory this is. The lock file tells: the top of a volume often belongs to root, whoever uses it."""
-    try:
-        return (path / LOCK).lstat()
-    except FileNotFoundError:
-        return path.stat()
 
 
 def sync_directory(path: Path) -> None:
@@ -88,48 +76,3 @@ def denied(path: Path, error: object) -> str:
         f"{path} cannot be written by user {user} ({error}). If the data is another user's, run this as that user. If "
         f"another user has left files there, give them back with chown -R {user} on the whole data directory"
     )
-
-
-class Visit:
-    """Hands over the files of a data directory, from now until `end`; does nothing in a directory of this user."""
-
-    def __init__(self, path: Path) -> None:
-        self._path = path
-        self._owner = owner_of(path)
-        self._process = os.getpid()
-        self._seen: set[tuple[str, str]] = set()
-        self._ended = threading.Event()
-        if self._owner.st_uid == os.geteuid():
-            self._ended.set()
-        else:
-            threading.Thread(target=self._run, name="kvorum-ownership", daemon=True).start()
-
-    def _run(self) -> None:
-        while not self._ended.wait(LOOK_S):
-            self._hand_over(self._seen)
-
-    def hand_over(self) -> None:
-        """Hand all files over now."""
-        if not self._ended.is_set():
-            self._hand_over(set())
-
-    def _hand_over(self, known: set[tuple[str, str]]) -> None:
-        seen = set()
-        with contextlib.suppress(OSError):  # the directory was moved or deleted
-            for folder, folders, files, descriptor in os.fwalk(top := f"{self._path}/."):
-                # Safety: the path may lead to another directory by now.
-                if folder == top and not os.path.samestat(os.lstat(LOCK, dir_fd=descriptor), self._owner):
-                    break
-                for name in (*folders, *files):
-                    # Only the many table files are skipped: other names are used again for new files.
-                    if name.endswith(".sst"):
-                        seen.add((folder, name))
-                    if (folder, name) not in known and name != "lost+found":
-                        hand_over(name, self._owner, descriptor)
-        self._seen = seen
-
-    def end(self) -> None:
-        """Hand over the last files, once they are closed. A forked child leaves that to its parent."""
-        if self._process == os.getpid():
-            self.hand_over()
-            self._ended.set()

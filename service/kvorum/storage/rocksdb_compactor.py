@@ -18,6 +18,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
+from kvorum.storage.layout import COMPACTION_DONE, COMPACTION_DUE
 from kvorum.storage.rocksdb import FLUSHED_FILES_MAX, MEBIBYTE, be_nice, unmerged_bytes
 from kvorum_idl._clock import machine_ns
 
@@ -106,7 +107,7 @@ class Compactor:
             tuning: The size of a step, and whether another process waits to open the store.
         """
         self._path = path
-        self._due_file, self._done_file = path / "compaction-due", path / "compaction-done"
+        self._due_file, self._done_file = path / COMPACTION_DUE, path / COMPACTION_DONE
         self._tables = tables
         self._tuning = tuning
         self._changed = threading.Condition()

@@ -41,7 +41,7 @@ def with_short_logs(make_cluster: Callable[..., Cluster]) -> Cluster:
     """A log is cut behind what the store has flushed, so these nodes flush often."""
     cluster = make_cluster(settings=SHORT_LOG)
     for node in cluster.nodes:
-        node.program = kvorum_with("kvorum.app.node", FLUSH_BYTES=1 << 19)
+        node.program = kvorum_with("kvorum.app.room_settings", FLUSH_BYTES=1 << 19)
     return cluster
 
 

@@ -10,7 +10,7 @@ from kvorum.config.settings import Settings
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
-from kvorum.integrity.damage import MARK, Damage
+from kvorum.integrity.damage import DAMAGE_MARK, Damage
 from kvorum.statemachine.expiry import expiry
 from kvorum_sim.world import World
 from tests.support.worlds import after_downtime, is_ready, settled, written
@@ -30,7 +30,7 @@ def meet_damage(*_):
 
 async def hands_over_and_runs_on(world, damaged, store):
     await world.until(lambda: world.leader() not in (None, damaged), within_s=10, what="another leader")
-    assert (store / MARK).exists()
+    assert (store / DAMAGE_MARK).exists()
     assert world.process(damaged.node_id) is damaged
     assert len(await written(world, world.leader().node_id, 3, b"later")) == 3
 

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.config.settings import Settings
 from kvorum.core.space import STORE_COPIES, Fullness
+from kvorum.storage.layout import LOG
 from kvorum.storage.rocksdb import MEBIBYTE, EngineTuning
 
 if TYPE_CHECKING:
@@ -102,7 +103,7 @@ class Headroom:
         capacity = free = self._space.free_bytes
         if free < SMALL_VOLUME_BYTES:
             capacity += _bytes_in(self._settings.data_directory)
-            self.replay_bytes = _bytes_in(self._settings.data_directory / "log")
+            self.replay_bytes = _bytes_in(self._settings.data_directory / LOG)
             tuning = replace(tuning, coming_bytes=lambda: self.replay_bytes)
         tuning = replace(tuning, scale=min(1.0, max(SCALE_MIN, capacity / SMALL_VOLUME_BYTES)))
         if rocksdb.write_buffer_size_mb == default.rocksdb.write_buffer_size_mb:

@@ -8,13 +8,14 @@ from typing import TYPE_CHECKING
 
 from kvorum.app.directory import refuse_second_directory, removed
 from kvorum.app.encryption import credentials_of
-from kvorum.app.node import first_configuration
+from kvorum.app.room_settings import first_configuration
 from kvorum.cluster.place import check_place
 from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.security.declared import read_declared
 from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
 from kvorum.storage.free_space import FreeSpace
+from kvorum.storage.layout import LOG
 from kvorum.storage.wal.inspect import read_log
 
 if TYPE_CHECKING:
@@ -80,7 +81,7 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         if found.algorithm is not None:
             refuse_algorithm(path, found.algorithm, settings.consensus.algorithm)
         check_engine(path, settings.database.engine)
-        log, flaw = read_log(path / "log")
+        log, flaw = read_log(path / LOG)
         if log is None:
             raise StartupError(flaw)
         own = first_configuration(settings).member(settings.node_id)

@@ -15,7 +15,7 @@ from queue import SimpleQueue
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
 from kvorum.app.directory import removed
-from kvorum.app.node import first_configuration
+from kvorum.app.room_settings import first_configuration
 from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.core.cluster import Configuration
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.app.node import first_configuration
+from kvorum.app.room_settings import first_configuration
 from kvorum.cluster.place import check_place
 from kvorum.config._member_list import effective_endpoint
 from kvorum.config.load import Flags, load_settings

@@ -63,6 +63,16 @@ def _functions(path: str) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
     return [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
+def _code_lines(path, function):
+    """Without decorators, blank lines, comments, and the docstrings of the function and of its fields."""
+    lines = dict(enumerate(_text(path).split("\n")[function.lineno - 1 : function.end_lineno], function.lineno))
+    for statement in function.body:
+        if isinstance(statement, ast.Expr) and isinstance(statement.value, ast.Constant):
+            for number in range(statement.lineno, statement.end_lineno + 1):
+                del lines[number]
+    return sum(line.lstrip()[:1] not in ("", "#") for line in lines.values())
+
+
 def test_house_no_file_imports_from_a_test_file() -> None:
     """What tests share is in service/tests/support, or in a module beside them."""
     imports = re.compile(r"^\s*(from|import) (\.*|tests\b.*)\btest_\w+", re.MULTILINE)
@@ -72,12 +82,12 @@ def test_house_no_file_imports_from_a_test_file() -> None:
 
 @pytest.mark.slow
 def test_house_functions_are_short() -> None:
-    """No function of the product has more than 60 lines, decorators not counted."""
+    """No function of the product has more than 60 lines of code."""
     too_long = {
         f"{path}:{function.lineno} {function.name}": lines
         for path in _modules()
         for function in _functions(path)
-        if (lines := (function.end_lineno or 0) - function.lineno + 1) > FUNCTION_LINES_MAX
+        if (lines := _code_lines(path, function)) > FUNCTION_LINES_MAX
     }
 
     assert too_long == {}

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.core.errors import LocalError, OutOfSpaceError, StartupError, StorageFailedError
-from kvorum.storage import data_directory
 from kvorum.storage.data_directory import DataDirectory
 
 if TYPE_CHECKING:
@@ -204,7 +203,7 @@ def test_data_directory_on_a_refusing_disk_says_why(
 
     directory = DataDirectory.open(tmp_path / "old")
     with monkeypatch.context() as patch:
-        patch.setattr(data_directory, "sync_directory", refuse)
+        patch.setattr("kvorum.storage.layout.sync_directory", refuse)
 
         with pytest.raises(kind, match=message):
             DataDirectory.open(tmp_path / "new")

@@ -14,7 +14,7 @@ from kvorum.core.entries import HardState
 from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.embedded import owner_socket
 from kvorum.observe import logging as node_log
-from kvorum.storage import data_directory, ownership
+from kvorum.storage import data_directory, layout, ownership, visit
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import REAL
 from tests.support.waiting import until
@@ -25,11 +25,11 @@ OWNER = SimpleNamespace(st_uid=os.geteuid() + 1, st_gid=os.getegid(), st_mode=0o
 
 @pytest.fixture
 def _visitor(monkeypatch):
-    def made_up(path, real=ownership.owner_of):
+    def made_up(path, real=layout.owner_of):
         found = real(path)
         return SimpleNamespace(**vars(OWNER), st_dev=found.st_dev, st_ino=found.st_ino)
 
-    for module in (ownership, data_directory, owner_socket):
+    for module in (layout, visit, data_directory, owner_socket):
         monkeypatch.setattr(module, "owner_of", made_up)
     before = os.umask(0o077)
     yield
@@ -98,13 +98,13 @@ def test_advice_for_a_forbidden_file_is_to_change_its_owner(tmp_path, call):
 def test_link_that_takes_the_place_of_the_open_directory_gives_nothing_away(tmp_path):
     """The directory is moved while it is open, and its name then leads to the visitor's own database."""
     (other := tmp_path / "other").mkdir()
-    (other / ownership.LOCK).touch()
+    (other / layout.LOCK).touch()
     directory = data_directory.DataDirectory.open(tmp_path / "node")
     directory.path.rename(tmp_path / "moved")
     directory.path.symlink_to(other)
     directory.close()
 
-    assert not is_usable(other / ownership.LOCK)
+    assert not is_usable(other / layout.LOCK)
 
 
 def test_no_file_is_made_or_overwritten_through_a_link(tmp_path):
@@ -115,9 +115,9 @@ def test_no_file_is_made_or_overwritten_through_a_link(tmp_path):
     data_directory.DataDirectory.open(node).close()
     assert private.read_text() == "kept"
 
-    (node / ownership.LOCK).unlink()
-    (node / ownership.LOCK).symlink_to(tmp_path / "absent")
-    with pytest.raises(StartupError, match=ownership.LOCK):
+    (node / layout.LOCK).unlink()
+    (node / layout.LOCK).symlink_to(tmp_path / "absent")
+    with pytest.raises(StartupError, match=layout.LOCK):
         data_directory.DataDirectory.open(node)
     assert not (tmp_path / "absent").exists()
 
