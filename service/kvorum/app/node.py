@@ -40,12 +40,14 @@ from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.life import FIRST_INDEX_MAX, first_index
 from kvorum.integrity.damage import Damage, with_advice
 from kvorum.integrity.hashing import StateHasher
+from kvorum.integrity.mark import MarkedFiles
 from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.keys import Keys
 from kvorum.kubernetes.reviews import Reviews
 from kvorum.kubernetes.scaler import Scaler
 from kvorum.observe.pauses import CollectorPauses
+from kvorum.observe.sickness import advise_on_damage
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import ServiceAccounts
@@ -144,9 +146,10 @@ class Node:
         self.scaler = self._make_scaler()
         self._peer_notes = PeerNotesFile(self.directory, self._logger)
         self.scheduler = Scheduler(monotonic, loop.call_soon)
+        advice = advise_on_damage(settings.pod, settings.node_id)
+        self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log), advice, self._logger)
         self.consensus, self.cluster, self.routing, self.cache = self._make_rooms()
         self.server: ThriftServer = self._make_server()
-        self.damage = Damage(settings, self.directory, self.consensus, self._logger)
         self._volume = VolumeWatch(self.space, headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
@@ -201,12 +204,14 @@ class Node:
             wall=lambda: self._wall_ms() / 1000,
             engine_statistics=self._store_statistics,
             on_defect=self._defect,
+            report_if_damage=self.damage.report_if_damage,
             logger=self._logger,
         )
 
     def _connect_parts(self) -> None:
         """Give each part what was made after it."""
         consensus, edge = self.consensus, self.server.edge
+        self.damage.attach(consensus)
         consensus.upkeep.scale = self.files.sizes.tuning.scale
         consensus.health.on_aside = self.server.step_aside
         consensus.cutter.archived_index = self.backups.archived_index
@@ -257,6 +262,7 @@ class Node:
             logger=self._logger,
             scheduler=self.scheduler,
             staging=self.stores,
+            damage=self.damage,
             cpu_s=time.process_time,
         )
 
@@ -281,7 +287,7 @@ class Node:
             from kvorum.app.administration.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
-            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups, self.damage)
+            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
                 self.settings.http_port,
@@ -322,7 +328,9 @@ class Node:
         self.started = True
 
     def _state_hasher(self) -> StateHasher:
-        return StateHasher(self.executor, self.consensus.applier, self.scheduler, self._defect, self.damage.notice)
+        return StateHasher(
+            self.executor, self.consensus.applier, self.scheduler, self._defect, self.damage.report_if_damage
+        )
 
     def _plan_scans(self) -> None:
         interval_s, handlers = self.settings.scan.interval_seconds, self.cluster.peers.handlers
@@ -420,6 +428,7 @@ class Node:
         self._close_store()
 
     async def _until_files_rest(self) -> None:
+        await self.damage.stop()
         if self.scan is not None:
             await self.scan.stop()
         if self._flushing is not None:
@@ -458,7 +467,7 @@ class Node:
                 done()
             elif isinstance(error, OutOfSpaceError):
                 self.consensus.applier.flush_refused()
-            elif self.damage.notice(error):
+            elif self.damage.report_if_damage(error):
                 self.consensus.applier.flush_failed(error)
             else:
                 self._fail(error)
@@ -474,7 +483,7 @@ class Node:
             self._fail(error)
             return
         self._volume.look()
-        self.damage.look()
+        self.damage.tick()
         if self.scan is not None:
             self.scan.look()
         self._overview.look()
@@ -497,19 +506,15 @@ class Node:
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
-        if self.damage.notice(error) and not self.consensus.standing.is_sole_voter:
+        if self.damage.report_if_damage(error) and not self.consensus.standing.is_sole_voter:
             return  # its peers may need its vote
         if isinstance(error, (StorageFailedError, AssertionError)):
             self.end(error)
 
-    def notice_damage(self, error: BaseException) -> bool:
-        """Whether damage has caused the error of a read. If so, the store is marked."""
-        return self.damage.notice(error)
-
     def end(self, error: BaseException) -> None:
         """End the node. If damage is the cause, the next start knows it."""
-        self.damage.notice(error)
-        self._fail(with_advice(error, self.settings))
+        self.damage.report_if_damage(error)
+        self._fail(with_advice(error, self.damage.advice))
 
 
 def _machine_ms() -> int:

@@ -32,6 +32,7 @@ from kvorum.consensus.upkeep.compaction import LogCutter
 from kvorum.consensus.upkeep.retention import Retention
 from kvorum.consensus.upkeep.snapshots import Snapshots
 from kvorum.consensus.upkeep.upkeep import Upkeep
+from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
 from kvorum.core.machine import PeerWaits, Ticked
@@ -97,6 +98,7 @@ class Consensus:
             flush_entries=settings.flush_entries,
             flush_bytes=settings.flush_bytes,
             head_start=head_start(settings.node_id),
+            damage=dependencies.damage,
         )
         self._take_requests(settings, dependencies)
         self._keep_bounded(settings, dependencies)
@@ -198,7 +200,9 @@ class Consensus:
             machine_clock=settings.time.machine_clock,
         )
         early = head_start(settings.node_id)
-        self.upkeep = Upkeep(self._store, settings.retention, self.clock, self.applier.flush_now, early)
+        self.upkeep = Upkeep(
+            self._store, settings.retention, self.clock, self.applier.flush_now, early, dependencies.damage
+        )
 
     # --- life ---
 
@@ -258,6 +262,15 @@ class Consensus:
             if kind in (frames.FORWARD, frames.READ_INDEX):
                 self.manager.feed(PeerWaits(peer))
             self._takers[kind](peer, payload)
+
+    @property
+    def can_leave_work_to_peers(self) -> bool:
+        """Whether there are other voters, and the algorithm can hand leadership over to them."""
+        return not self.standing.is_sole_voter and ALGORITHMS[self.settings.algorithm].takes_changes
+
+    def condition_changed(self) -> None:
+        """This node has become sound, damaged or stuck."""
+        self.standing.condition_changed()
 
     def _leader_known(self) -> None:
         if self.standing.has_peers:

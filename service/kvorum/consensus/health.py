@@ -116,7 +116,7 @@ class Health:
         if standing.is_leader:
             self._led_at = now
         step_s = meter.look(now, consensus.ticker.late_s, sample)
-        if standing.verdict is not HEALTHY or standing.damage or meter.waits or self._misses_somebody(now):
+        if standing.verdict is not HEALTHY or standing.is_damaged or meter.waits or self._misses_somebody(now):
             self._doubt_until = now + DOUBT_S
         if now >= self._doubt_until:
             self._unanswered_s.clear()
@@ -132,7 +132,7 @@ class Health:
         standing, consensus = self._standing, self._consensus
         has_just_started = consensus.manager.leader_changes_total == 0
         could_step_aside = len(self._others()) >= standing.members.quorum
-        if standing.damage and (standing.verdict.aside or (has_just_started and could_step_aside)):
+        if standing.is_damaged and (standing.verdict.aside or (has_just_started and could_step_aside)):
             standing.spared_until = now + SPARED_S
 
     def _await_answers(self, now: float, step_s: float) -> None:
@@ -261,7 +261,7 @@ class Health:
             (Sickness.FULL, not standing.has_space),
             (Sickness.DISK, standing.log_hangs),
             (Sickness.NETWORK, is_cut_off and not standing.is_leader),  # a leader steps down by itself
-            (Sickness.DAMAGED, standing.damage is not None),
+            (Sickness.DAMAGED, standing.is_damaged),
         )
         failure = next((reason for reason, applies in failures if applies), None)
         slow, quorum = self._meter.slow(now, leads=standing.is_leader), standing.members.quorum
@@ -303,7 +303,7 @@ class Health:
 
     def _carry_out(self, now: float, verdict: Verdict) -> None:
         standing, before = self._standing, self._standing.verdict
-        if verdict is not HEALTHY and not (self._consensus.settings.steps_aside or standing.damage):
+        if verdict is not HEALTHY and not (self._consensus.settings.steps_aside or standing.is_damaged):
             verdict = Verdict(verdict.sickness, verdict.ails)
         standing.verdict = verdict
         if verdict[:3] != before[:3]:

@@ -33,7 +33,7 @@ class Sickness:
     ALL = (DISK, FULL, STORE, CPU, NETWORK)
     """The reasons for which a node measures its waits."""
     DAMAGED = "damaged"
-    """It has found damage in its files. This sickness does not pass."""
+    """It has found damage in its files. This sickness passes only if a failed read was the cause."""
 
 
 @dataclass(frozen=True, slots=True)

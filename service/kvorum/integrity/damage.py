@@ -1,84 +1,143 @@
 """
-Remembers that this node's data is damaged, and keeps the node voting (docs/design.md#damaged-nodes).
+Decides whether this node is sound, damaged or stuck (docs/design.md#damaged-nodes).
 
-The mark is a file in the store's directory. So it goes with the store: into a copy of the volume, and away when a
-snapshot replaces the store. Earlier releases ignore the file.
+A damaged node keeps running for the sake of its vote. Storage can also fail reads on all nodes at once, and come back.
+So a failed read counts only until the file can be read again.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import errno
-import os
-import re
-from typing import TYPE_CHECKING, Final
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from kvorum.consensus.sickness.judge import Verdict
-from kvorum.core._damage import damage_behind
-from kvorum.core.algorithms import ALGORITHMS
+from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
 from kvorum.core.errors import StorageFailedError
-from kvorum.core.status import Sickness
-from kvorum.observe.metrics import gauge
-from kvorum.observe.sickness import advise_on_damage
-from kvorum.storage.layout import DAMAGE_MARK
-from kvorum.storage.ownership import sync_directory
-from kvorum.storage.pin import explained
+from kvorum.integrity.mark import UNKNOWN_CAUSE, decode_mark, encode_mark
+from kvorum.observe.metrics import Metric, gauge
+from kvorum.storage.faults import damage_behind
+from kvorum.storage.layout import DAMAGE_MARK, STORE_NAME
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Coroutine, Iterable, Iterator
 
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.config.settings import Settings
-    from kvorum.consensus.consensus import Consensus
-    from kvorum.observe.metrics import Metric
-    from kvorum.storage.data_directory import DataDirectory
+READ_AGAIN_S: Final = 3.0
+READ_AGAIN_FACTOR: Final = 10
+"""The pause after unreadable files were tried: these seconds, and at least so many times as long as the attempt."""
 
-_UNKNOWN_CAUSE: Final = f"the store's file {DAMAGE_MARK} does not say what was found"
-_STORE_OF_TABLE: Final = re.compile(r"/(state[.0-9]*)/[0-9]+\.sst")
+_UNREAD_MARK: Final = Finding(UNKNOWN_CAUSE, Fault.READ, DAMAGE_MARK)
+"""Stands for the findings of a mark that cannot be read itself."""
 
 
-def with_advice(error: BaseException, settings: Settings) -> BaseException:
+class Files(Protocol):
+    """What `Damage` needs of a node's disk. The calls for the mark may raise OSError."""
+
+    @property
+    def store(self) -> str:
+        """The name of the current store."""
+        ...
+
+    def read_mark(self, store: str) -> str | None:
+        """None if the store has no mark."""
+        ...
+
+    def write_mark(self, store: str, text: str) -> None:
+        """An empty text removes the mark."""
+        ...
+
+    async def read_again(self, file: str) -> None:
+        """Read a file past the caches. Raises DamagedDataError unless the file is readable, or no longer needed."""
+        ...
+
+
+class Member(Protocol):
+    """What `Damage` needs of a node's consensus."""
+
+    clock: Callable[[], float]
+
+    @property
+    def create_task(self) -> Callable[[Coroutine[Any, Any, None]], asyncio.Task[None]]:
+        """What such a task raises ends the process."""
+        ...
+
+    @property
+    def can_leave_work_to_peers(self) -> bool:
+        """Whether other nodes could serve with this node's vote."""
+        ...
+
+    def condition_changed(self) -> None:
+        """Act on the new `Damage.condition`."""
+        ...
+
+
+def with_advice(error: BaseException, advice: str) -> BaseException:
     """For damage, an error that says what to do. Any other error stays as it is."""
-    if (cause := damage_behind(error)) is None:
+    if (finding := damage_behind(error)) is None:
         return error
-    return StorageFailedError(f"the data of this node is damaged: {explained(cause)}; {_advice(settings)}")
-
-
-def _advice(settings: Settings) -> str:
-    return advise_on_damage(settings.pod, settings.node_id)
+    if finding.fault == Fault.READ:
+        advice = f"a read error can pass, so first start the node again. If the error stays: {advice}"
+    return DamagedDataError(finding, f"the data of this node is damaged: {finding.cause}; {advice}")
 
 
 class Damage:
-    """Whoever fails to read the store or the log shows the error to `notice`."""
+    """
+    Implements `core.damage.DamageMonitor`. Whoever fails to read a file shows the error to `report_if_damage`.
 
-    def __init__(
-        self, settings: Settings, directory: DataDirectory, consensus: Consensus, logger: FilteringBoundLogger
-    ) -> None:
-        self._settings = settings
-        self._directory = directory
-        self._standing = consensus.standing
-        self._upkeep = consensus.upkeep
+    The node is sound exactly while there are no findings. A stuck node stays stuck until its process ends, or until
+    its store is replaced.
+    """
+
+    _member: Member
+
+    def __init__(self, files: Files, advice: str, logger: FilteringBoundLogger) -> None:
+        self._files = files
+        self.advice = advice
+        """What an operator does about lasting damage."""
         self._logger = logger
-        self._store = directory.state_path
-        """The store to which the mark belongs."""
-        self._is_durable = True
-        consensus.applier.survives = self._survives_without_applying
-        consensus.upkeep.is_damage = consensus.snapshots.is_damage = consensus.timekeeper.is_damage = self.notice
-        cause = self._read()
-        self._was_marked_at_start = cause is not None
-        if cause is not None:
-            self._announce(cause)
+        self.condition: str = Condition.SOUND
+        self._findings: dict[tuple[Fault, str], Finding] = {}
+        """The first finding of each fault and file."""
+        self._inherited: set[Finding] = set()
+        """The findings that an earlier process has made, and that have not passed since."""
+        self._stuck_by: Finding | None = None
+        self._store = files.store
+        """The store to which the findings belong."""
+        self._is_saved = True
+        self._reading: asyncio.Task[None] | None = None
+        self._read_at = -inf
 
-    def notice(self, error: BaseException) -> bool:
-        """Whether damage has caused an error. If so, the store is marked."""
-        if (cause := damage_behind(error)) is None:
+    def attach(self, member: Member) -> None:
+        """Take up the mark of an earlier process. Call it once, before anything else."""
+        self._member = member
+        try:
+            self._load()
+        except OSError:
+            self._add(_UNREAD_MARK)
+            self._inherited.add(_UNREAD_MARK)
+
+    @property
+    def findings(self) -> list[Finding]:
+        """The lasting ones first."""
+        return sorted(self._findings.values(), key=lambda finding: finding.fault == Fault.READ)
+
+    @property
+    def may_be_in_table(self) -> bool:
+        """Whether a compaction could meet the damage."""
+        if not self._findings:
             return False
-        cause = explained(cause)
+        return any(finding.may_be_in_table or finding is _UNREAD_MARK for finding in self._findings.values())
+
+    def report_if_damage(self, error: BaseException) -> bool:
+        """Mark the node if damage has caused an error; returns whether it has."""
+        if (finding := damage_behind(error)) is None:
+            return False
         # A long read may still use a store that a snapshot has replaced.
-        named = _STORE_OF_TABLE.search(cause)
-        if named is None or named[1] == self._directory.state_path.name:
-            self.mark(cause)
+        folder = finding.file.partition("/")[0]
+        if folder == self._files.store or not STORE_NAME.fullmatch(folder):
+            self._mark(finding)
         return True
 
     @contextlib.contextmanager
@@ -87,72 +146,127 @@ class Damage:
         try:
             yield
         except Exception as error:
-            if not self.notice(error):
+            if not self.report_if_damage(error):
                 raise
 
-    def mark(self, cause: str) -> None:
-        """Mark the store, unless it is marked already."""
-        if self._standing.damage is None:
-            self._store, self._is_durable = self._directory.state_path, False
-            self._announce(cause)
-            self._write()
+    def get_stuck(self, error: BaseException) -> None:
+        """The store has failed to take a write. Raises unless the node lives on, for the sake of its vote."""
+        if (finding := damage_behind(error)) is None:
+            raise error
+        self._mark(finding)
+        restart_was_in_vain = any(each.fault == Fault.READ for each in self._inherited)
+        restart_may_help = finding.fault == Fault.READ and not restart_was_in_vain
+        if restart_may_help or not self._member.can_leave_work_to_peers:
+            raise with_advice(error, self.advice) from error
+        self._stuck_by = self._findings[finding.fault, finding.file]
+        self._update_condition()
+        self._logger.error("the damaged store takes no more writes: this node votes, but serves no client")
 
-    def look(self) -> None:
-        """Forget the mark of a store that was replaced. Write a mark that the disk has refused so far."""
-        standing = self._standing
-        if standing.damage is None or standing.installing:
-            return
-        if self._store != self._directory.state_path:
-            standing.forget_damage()
-            self._upkeep.is_off = False
+    def store_replaced(self) -> None:
+        """A snapshot has taken the place of the store, and the mark goes with the old one."""
+        if self._findings:
             self._logger.info("a snapshot has replaced the damaged store")
-        elif not self._is_durable:
-            self._write()
+        self._findings.clear()
+        self._inherited.clear()
+        self._stuck_by, self._is_saved = None, True
+        self._update_condition()
+
+    def tick(self) -> None:
+        """Write a mark that the disk has refused so far, and try unreadable files again when that is due."""
+        if not self._is_saved:
+            self._save()
+        if self._findings and self._reading is None and self._member.clock() >= self._read_at:
+            self._reading = self._member.create_task(self._read_files_again())
+
+    async def stop(self) -> None:
+        """Wait until nothing uses the data directory any more."""
+        if self._reading is not None:
+            await asyncio.wait([self._reading])
 
     def status(self) -> dict[str, object]:
         """For the status page; empty without damage."""
-        if self._standing.damage is None:
+        if not self._findings:
             return {}
-        return {"damage": {"cause": self._standing.damage, "advice": _advice(self._settings)}}
+        finding = self.findings[0]
+        return {"damage": {"cause": finding.cause, "advice": self._advice_on(finding), "fault": finding.fault.value}}
 
     def metrics(self) -> Iterable[Metric]:
-        """Whether the store is marked."""
-        text = "1 if this node has found damage in its files. The value stays until the node's data is replaced."
-        yield gauge("kvorum_node_damaged", text, self._standing.damage is not None)
+        """Whether the node is marked."""
+        text = "1 if this node has found a wrong checksum in its files, or while it cannot read one of them."
+        yield gauge("kvorum_node_damaged", text, self.condition != Condition.SOUND)
 
-    def _survives_without_applying(self, error: BaseException) -> bool:
-        """Whether the node lives on after the store has failed to take a write. It does so for the sake of its vote."""
-        if not self.notice(error):
-            return False
-        can_hand_over = ALGORITHMS[self._settings.consensus.algorithm].takes_changes
-        # An outage of the storage can fail reads on all nodes, and pass. Only a restart lets the store write again.
-        restart_may_help = os.strerror(errno.EIO) in str(error) and not self._was_marked_at_start
-        if self._standing.is_sole_voter or not can_hand_over or restart_may_help:
-            raise with_advice(error, self._settings) from error
-        self._standing.get_stuck()
-        self._logger.error("the damaged store takes no more writes: this node votes, but serves no client")
-        return True
+    # --- findings ---
 
-    def _announce(self, cause: str) -> None:
-        self._standing.damage = cause
-        self._upkeep.is_off = True
-        if not self._standing.has_peers:  # such a node has no judge
-            self._standing.verdict = Verdict(Sickness.DAMAGED, ails=True)
-        self._logger.error("the data of this node is damaged", cause=cause, advice=_advice(self._settings))
+    def _mark(self, finding: Finding) -> None:
+        if (finding.fault, finding.file) not in self._findings:
+            if not self._findings:
+                self._store, self._read_at = self._files.store, self._member.clock() + READ_AGAIN_S
+            self._add(finding)
+            self._save()
 
-    def _read(self) -> str | None:
+    def _add(self, finding: Finding) -> None:
+        self._findings[finding.fault, finding.file] = finding
+        self._update_condition()
+        self._logger.error("the data of this node is damaged", cause=finding.cause, advice=self._advice_on(finding))
+
+    def _remove(self, finding: Finding) -> None:
+        del self._findings[finding.fault, finding.file]
+        self._inherited.discard(finding)
+        self._save()
+        self._update_condition()
+
+    def _update_condition(self) -> None:
+        if self._stuck_by is not None:
+            self.condition = Condition.STUCK
+        else:
+            self.condition = Condition.DAMAGED if self._findings else Condition.SOUND
+        self._member.condition_changed()
+
+    def _advice_on(self, finding: Finding) -> str:
+        if finding.fault == Fault.READ:
+            return f"the node recovers by itself once it can read the file again. If the error stays: {self.advice}"
+        return self.advice
+
+    # --- the mark ---
+
+    def _load(self) -> None:
+        if (text := self._files.read_mark(self._store)) is not None:
+            for finding in decode_mark(text):
+                self._add(finding)
+                self._inherited.add(finding)
+
+    def _save(self) -> None:
+        self._is_saved = False
+        if _UNREAD_MARK not in self._findings.values():  # Safety: that mark may hold a wrong checksum
+            with contextlib.suppress(OSError):
+                self._files.write_mark(self._store, encode_mark(self.findings))
+                self._is_saved = True
+
+    # --- reads that have failed ---
+
+    async def _read_files_again(self) -> None:
+        began = self._member.clock()
+        for finding in self.findings:
+            if finding.fault == Fault.READ and await self._has_passed(finding):
+                self._forget(finding)
+        now = self._member.clock()
+        self._read_at, self._reading = now + max(READ_AGAIN_S, READ_AGAIN_FACTOR * (now - began)), None
+
+    async def _has_passed(self, finding: Finding) -> bool:
         try:
-            text = self._directory.pin.route(self._store / DAMAGE_MARK).read_text("utf-8", "replace")
-        except FileNotFoundError:
-            return None
-        except OSError:
-            return _UNKNOWN_CAUSE
-        return text.strip() or _UNKNOWN_CAUSE
+            if finding is _UNREAD_MARK:
+                self._load()
+            else:
+                await self._files.read_again(finding.file)
+        except Exception as error:  # noqa: BLE001 - any failure leaves the finding for the next attempt
+            self.report_if_damage(error)
+            return False
+        return finding in self._findings.values()  # a snapshot may have replaced the store meanwhile
 
-    def _write(self) -> None:
-        path = self._directory.pin.route(self._store / DAMAGE_MARK)
-        with contextlib.suppress(OSError), path.open("w", encoding="utf-8", errors="replace") as file:
-            print(self._standing.damage, file=file, flush=True)
-            os.fsync(file.fileno())
-            sync_directory(path.parent)
-            self._is_durable = True
+    def _forget(self, finding: Finding) -> None:
+        self._logger.info("a read error has passed", file=finding.file)
+        self._remove(finding)
+        if finding == self._stuck_by:
+            # After a failed compaction, RocksDB takes writes only once it is opened again.
+            msg = "a read error that had stopped the store has passed. Start the node again; nothing is lost"
+            raise StorageFailedError(msg)

@@ -38,10 +38,10 @@ class StateHasher:
         applier: Applier,
         scheduler: Scheduler,
         fail: Callable[[BaseException], None],
-        notice: Callable[[BaseException], object] = lambda _: None,
+        report: Callable[[BaseException], object] = lambda _: None,
     ) -> None:
-        """``notice`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
-        self._notice = notice
+        """``report`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
+        self._report = report
         self._fail = fail
         self._executor = executor
         self._applier = applier
@@ -67,7 +67,7 @@ class StateHasher:
             async with self._busy:
                 return await self._hash(wanted)
         except StorageFailedError as error:
-            self._notice(error)
+            self._report(error)
             asyncio.get_running_loop().call_later(ANSWER_S, self._fail, error)
             raise
         finally:

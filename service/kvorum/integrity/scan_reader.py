@@ -11,7 +11,7 @@ from kvorum.core.space import Fullness
 from kvorum.statemachine.executor import EVERYTHING
 from kvorum.statemachine.rows.layout import CHANGES, CURRENT
 from kvorum.statemachine.upkeep.hashing import hash_state
-from kvorum.storage._file_check import DamagedFileError, check_files
+from kvorum.storage.file_check import check_files
 from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ class Reader:
     def obstacle(self) -> str | None:
         """Why this node should not read now, if so."""
         node, standing = self._node, self._node.consensus.standing
-        if standing.damage is not None:
+        if standing.is_damaged:
             return "its data is damaged"
         # The view keeps the files that compactions replace meanwhile.
         if standing.fullness != Fullness.ROOMY or not node.space.ample:
@@ -116,10 +116,8 @@ class Reader:
                 state_hash = await self._hash(steps)
         except _GaveWayError as reason:
             self._logger.info("this node gives a scan up", reason=str(reason))
-        except DamagedFileError as error:
-            self._damage.mark(str(error))
         except Exception as error:  # a scan ends no process
-            if not self._damage.notice(error):
+            if not self._damage.report_if_damage(error):
                 self._logger.warning("the scan of this node has failed", exc_info=error)
         else:
             self._logger.info("this node has scanned its data", seconds=round(monotonic() - began, 1))

@@ -109,7 +109,7 @@ class QueueMetrics:
             await self._read()
         except Exception as error:  # noqa: BLE001 - the node, and its other metrics, must go on
             self._rests_until = time.monotonic() + STALE_S
-            if not self._node.notice_damage(error):
+            if not self._node.damage.report_if_damage(error):
                 structlog.get_logger("kvorum.app").exception("the metrics of queues could not be read")
 
     async def _read(self) -> None:

@@ -11,10 +11,10 @@ from contextlib import closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
-from kvorum.core.errors import REBUILD, KvorumError, OutOfSpaceError, StartupError, StorageFailedError
+from kvorum.core.errors import REBUILD, KvorumError, OutOfSpaceError, StartupError
 from kvorum.statemachine.executor import applied_index_in
 from kvorum.storage.engines import open_engine
-from kvorum.storage.pin import explained
+from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.rocksdb import COMMAND_TUNING, must_be_unused
 from kvorum.storage.wal.recovery import Recovery, recover
 from kvorum.storage.wal.segments import SegmentIndex
@@ -100,7 +100,7 @@ def _applied_index(directory: DataDirectory) -> Index | None:
             raise
         except Exception as error:  # rocksdict raises a bare one for a read
             msg = f"cannot read the store in {store}: {error}; if the store is damaged, {REBUILD}"
-            raise StorageFailedError(explained(msg)) from error
+            raise rocksdb_failure(str(error), msg) from error
 
 
 def _missing(file: Path) -> StartupError:

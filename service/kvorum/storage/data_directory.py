@@ -205,18 +205,23 @@ class DataDirectory:
             return self.path / STORE_POINTER
         return self.state_path / "CURRENT" if self.pin.route(self.state_path).exists() else self.state_path
 
-    def check_own_files(self) -> None:
+    def read_again(self, name: str) -> None:
         """
-        Read kvorum.json and store.json again, as the next start will; from any thread.
+        Read `IDENTITY` or `STORE_POINTER` as the next start will; from any thread.
 
         Raises:
-            OSError: A file is missing or cannot be read.
-            StartupError: A file is damaged.
+            OSError: The file is missing or cannot be read.
+            ValueError: The file is damaged.
         """
-        _read_identity(self._here)
-        if (self._store, self.engine) != (FIRST_STORE, DEFAULT_ENGINE):
-            (self._here / STORE_POINTER).stat()
-        _read_store(self._here)
+        try:
+            if name == IDENTITY:
+                _read_identity(self._here)
+                return
+            if (self._store, self.engine) != (FIRST_STORE, DEFAULT_ENGINE):
+                (self._here / STORE_POINTER).stat()
+            _read_store(self._here)
+        except StartupError as error:
+            raise ValueError(error.__cause__ or "it has another format") from error
 
     @staticmethod
     def look(path: Path) -> Identity | None:

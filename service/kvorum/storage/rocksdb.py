@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics
+from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.ownership import denied
 from kvorum.storage.pin import explained
 
@@ -195,7 +196,7 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
             msg += "raise the limit on open files (ulimit -n)"
         else:
             msg += f"if another process uses it, stop that one; if the store is damaged, {REBUILD}"
-        raise StorageFailedError(explained(msg)) from error
+        raise rocksdb_failure(str(error), msg) from error
 
 
 def must_be_unused(path: Path) -> None:
@@ -225,8 +226,8 @@ def meaning(text: str, path: Path) -> KvorumError:
         return WriteStalledError(text)
     if "No such file or directory" in text:
         return StorageFailedError(explained(f"a file in {path} was deleted or moved while the node ran: {text}"))
-    kind = OutOfSpaceError if _is_full(text) else StorageFailedError
-    return kind(explained(f"RocksDB in {path} failed: {text}"))
+    message = f"RocksDB in {path} failed: {text}"
+    return OutOfSpaceError(explained(message)) if _is_full(text) else rocksdb_failure(text, message)
 
 
 def must_not_be_stopped(engine: StorageEngine) -> None:
@@ -330,7 +331,7 @@ def must_be_healthy(cursor: Cursor, path: Path) -> None:
         cursor.status()
     except Exception as error:
         msg = f"RocksDB in {path} failed while iterating: {error}; if the store is damaged, {REBUILD}"
-        raise StorageFailedError(explained(msg)) from error
+        raise rocksdb_failure(str(error), msg) from error
 
 
 class IteratorView:

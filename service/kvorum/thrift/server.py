@@ -17,7 +17,7 @@ import structlog
 
 from kvorum.config._ports import client_port_error
 from kvorum.config.listening import is_loopback, listening_sockets
-from kvorum.core._damage import damage_behind
+from kvorum.core.damage import UNMONITORED
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
 from kvorum.thrift._overflow import Overflow
@@ -30,6 +30,7 @@ from kvorum.thrift.dialects import STARTS, TranslatedConnection
 from kvorum.thrift.enforcement import Enforcement
 from kvorum.thrift.protocol.scanner import MALFORMED_REASONS
 from kvorum.thrift.routes import routes_of
+from kvorum.thrift.rules import DAMAGED, DEFECT
 from kvorum_idl import _clock
 
 if TYPE_CHECKING:
@@ -98,6 +99,7 @@ class ThriftServer:
         draw: Callable[[], float] = random.random,
         engine_statistics: Callable[[], EngineStatistics] = EngineStatistics,
         on_defect: Callable[[BaseException], None] | None = None,
+        report_if_damage: Callable[[BaseException], bool] = UNMONITORED.report_if_damage,
         logger: structlog.typing.FilteringBoundLogger | None = None,
     ) -> None:
         """
@@ -113,6 +115,7 @@ class ThriftServer:
             draw: Random number in [0, 1).
             engine_statistics: Cheap figures of the storage engine.
             on_defect: Told of every exception a request caused; it may end the process if a disk failed.
+            report_if_damage: Told of it first; says whether damaged data is the cause.
             logger: Where to log; by default the room's own logger.
         """
         self.settings = settings
@@ -132,6 +135,7 @@ class ThriftServer:
         self.routes, self.plain_routes = routes_of(self.edge, settings)
         self._overflow = Overflow(settings, self.routes, clock)
         self._on_defect = on_defect
+        self._report_if_damage = report_if_damage
         self._listeners: list[asyncio.Server] = []
         self._sockets: list[socket.socket] = []
         self._came_as_strangers: dict[Connection, None] = {}
@@ -393,13 +397,15 @@ class ThriftServer:
                 transport.write(data)
         self.edge.scheduler.reading_s += self.edge.clock() - now
 
-    def _defect(self, method: str, defect: BaseException) -> None:
-        now = self.edge.clock()
-        if now - self._defect_logged >= LOG_INTERVAL_S and not damage_behind(defect):
+    def _defect(self, method: str, defect: BaseException) -> Refusal:
+        """Report the exception that has failed a request; returns the answer for the client."""
+        now, is_damage = self.edge.clock(), self._report_if_damage(defect)
+        if now - self._defect_logged >= LOG_INTERVAL_S and not is_damage:
             self._defect_logged = now
             self._log.error("a request failed with a defect", method=method, exc_info=defect)
         if self._on_defect is not None:
             self._on_defect(defect)
+        return DAMAGED if is_damage else DEFECT
 
 
 def _set_options(listener: socket.socket) -> None:

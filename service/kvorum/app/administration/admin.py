@@ -234,7 +234,7 @@ class Administration:
         before, end = upkeep.files().bytes, consensus.clock() + timeout_s
         consensus.reclaim()
         while upkeep.is_reclaiming:
-            if upkeep.is_off:
+            if self._standing.damage.may_be_in_table:
                 return Refusal(ErrorCode.UNAVAILABLE, "the data of this node is damaged; kvorum status says what to do")
             if consensus.clock() >= end:
                 text = "waits for free space on the disk" if upkeep.files().lacks_space else "goes on by itself"
@@ -245,7 +245,7 @@ class Administration:
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""
         if not stale:
-            if self._standing.damage and self._standing.verdict.defers:  # a peer is better off
+            if self._standing.is_damaged and self._standing.verdict.defers:  # a peer is better off
                 return Refusal(ErrorCode.UNAVAILABLE, _DAMAGED)
             refusal = await confirm(self._consensus.reads, self._consensus.clock, TIMEOUT_S)
             if refusal is not None:

@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from kvorum.app.administration.last_backup import BackupRecord
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
-    from kvorum.integrity.damage import Damage
     from kvorum.storage.wal.segmented_log import SegmentedLog
 
 ANSWER_BYTES: Final = 2 << 20
@@ -26,9 +25,8 @@ CONFIRM_S: Final = 3.0
 class LogFeed:
     """Reads the node's own log, so it keeps nothing for a reader."""
 
-    def __init__(self, consensus: Consensus, log: SegmentedLog, record: BackupRecord, damage: Damage) -> None:
+    def __init__(self, consensus: Consensus, log: SegmentedLog, record: BackupRecord) -> None:
         self._consensus, self._log, self._record = consensus, log, record
-        self._damage = damage
 
     async def after(self, after: Index | None) -> tuple[dict[str, object], bytes] | Refusal:
         """Where the cluster stands, and the first of the records above this index; none if they have left the log."""
@@ -47,7 +45,7 @@ class LogFeed:
                 after = entries[-1].index
                 await asyncio.sleep(0)
         except StorageFailedError as problem:
-            self._damage.notice(problem)
+            consensus.standing.damage.report_if_damage(problem)
             return Refusal(ErrorCode.UNAVAILABLE, str(problem))
         return head | {"crc": crc} | self._record.for_archiver(), b"".join(blocks)
 

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.damage import UNMONITORED, Condition, DamageMonitor
 from kvorum.core.entries import EntryBatch, entry_bytes
 from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.observe.histogram import LatencyHistogram
@@ -58,9 +59,6 @@ def head_start(node_id: NodeId) -> float:
 class Applier:
     """One queue of committed groups in front of one state machine."""
 
-    _is_stuck = False
-    """The store has failed, and `survives` has said that the node lives on. Nothing is applied until `restart`."""
-
     def __init__(
         self,
         state: StateMachine,
@@ -74,6 +72,7 @@ class Applier:
         flush_entries: int = FLUSH_ENTRIES,
         flush_bytes: int = FLUSH_BYTES,
         head_start: float = 0.0,
+        damage: DamageMonitor = UNMONITORED,
     ) -> None:
         """
         Wire it up.
@@ -90,7 +89,9 @@ class Applier:
             flush_entries: Entries applied beyond the durable index after which a flush begins.
             flush_bytes: The same in bytes.
             head_start: By which share of that the first flush comes earlier (`head_start`).
+            damage: Decides what follows when the store fails. A stuck node applies nothing.
         """
+        self._damage = damage
         self._state = state
         self._loop = loop
         self._clock = clock
@@ -114,7 +115,6 @@ class Applier:
         self._flush_refused = False
         self.has_space = True
         """False from a write or a flush that met a full disk until one succeeds."""
-        self.survives: Callable[[BaseException], bool] = lambda _: False
         self.stalled = False
         self.stalls_total = 0
         self.flushes_total = 0
@@ -133,17 +133,16 @@ class Applier:
 
     def prepare(self, batch: EntryBatch) -> None:
         """Use the wait for the commit of a group: if nothing is to be applied before it, do all but its write."""
-        if not (self._queue or self._halted or self._paused or self._is_stuck):
+        if not (self._queue or self._halted or self._paused or self._damage.condition == Condition.STUCK):
             try:
                 self._state.prepare(batch.entries)
             except Exception as error:  # noqa: BLE001 - raised again unless it is damage
                 self._give_up(error)
 
     def _give_up(self, error: BaseException) -> None:
-        if not self.survives(error):
-            raise error
+        self._damage.get_stuck(error)
         self._steps = None
-        self._is_stuck = self.stalled = True
+        self.stalled = True
 
     def pump(self) -> None:
         """Apply one slice now, unless a later turn of the loop is already booked; book one for what remains."""
@@ -175,7 +174,7 @@ class Applier:
         assert not self.flushing, "a flush reports on the store it was begun with"
         self._queue.clear()
         self._steps = None
-        self.stalled = self._is_stuck = False
+        self.stalled = False
         self.durable_index = index
         self._write_refused = self._flush_refused = False
         self._look_at_space()
@@ -213,7 +212,7 @@ class Applier:
 
     def _slice(self) -> None:
         """One slice of the group at the head."""
-        if not self._queue or self._halted or self._paused or self._is_stuck:
+        if not self._queue or self._halted or self._paused or self._damage.condition == Condition.STUCK:
             return
         started = self._clock()
         if self._steps is None:
@@ -287,7 +286,7 @@ class Applier:
 
     def flush_now(self) -> bool:
         """Begin to make everything applied so far durable; False if that cannot be now, or is under way already."""
-        if self._flushing or self._paused or self._halted or self._is_stuck:
+        if self._flushing or self._paused or self._halted or self._damage.condition == Condition.STUCK:
             return False
         self._flushing = True
         self._last_flush = self._clock()

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 from kvorum.consensus.base.applier import FLUSH_BYTES
 from kvorum.core.algorithms import DEFAULT, AlgorithmSettings
 from kvorum.core.cluster_version import NEWEST
+from kvorum.core.damage import UNMONITORED, DamageMonitor
 
 if TYPE_CHECKING:
     import asyncio
@@ -114,5 +115,7 @@ class Dependencies:
     """How far the peers had come, as earlier processes have noted it."""
     write_peer_notes: Callable[[tuple[PeerNote, ...]], None] = _unmarked
     """Replaces those notes in the data directory, in the background."""
+    damage: DamageMonitor = UNMONITORED
+    """Hears of each failed read, and says whether this node is sound, damaged or stuck."""
     cpu_s: Callable[[], float] = float
     """Processor time that this process has used; by default none, as in virtual time."""

@@ -11,12 +11,14 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import same_endpoint
-from kvorum.consensus.sickness.judge import HEALTHY
+from kvorum.consensus.sickness.judge import HEALTHY, Verdict
 from kvorum.core.cluster_version import BASE
+from kvorum.core.damage import Condition
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.life import BIRTH_TERM
 from kvorum.core.machine import Role
 from kvorum.core.space import Fullness
+from kvorum.core.status import Sickness
 
 if TYPE_CHECKING:
     from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
@@ -82,10 +84,7 @@ class Standing:
         self.fullness = Fullness.ROOMY
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
-        self.damage: str | None = None
-        """The damage that was found in this node's files, in words."""
-        self.is_stuck = False
-        """Damage keeps this node from applying entries. It still votes, and stores the log."""
+        self.damage = dependencies.damage
         self.spared_until = -inf
         """Until when a damaged node is not ready, because the other nodes do without it."""
         self.advice = ""
@@ -128,15 +127,11 @@ class Standing:
         self.stopping = True
         self.takes_requests = False
 
-    def get_stuck(self) -> None:
-        """The damaged store takes no more entries."""
-        self.is_stuck = True
-        self.takes_requests = False
-
-    def forget_damage(self) -> None:
-        """A snapshot has replaced the damaged store."""
-        self.damage, self.is_stuck = None, False
-        self.takes_requests = not (self.stopping or self.removed)
+    def condition_changed(self) -> None:
+        """This node has become sound, damaged or stuck."""
+        self.takes_requests = not (self.stopping or self.removed or self.is_stuck)
+        if not self.has_peers:  # such a node has no judge
+            self.verdict = Verdict(Sickness.DAMAGED, ails=True) if self.is_damaged else HEALTHY
 
     def leave(self, members: Configuration) -> None:
         """These are the members, and this data directory is none: take no part ever again."""
@@ -149,6 +144,16 @@ class Standing:
             self.advise(members)
 
     # --- whether it takes part ---
+
+    @property
+    def is_damaged(self) -> bool:
+        """Whether this node is damaged, or even stuck."""
+        return self.damage.condition != Condition.SOUND
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether damage keeps this node from applying entries."""
+        return self.damage.condition == Condition.STUCK
 
     @property
     def has_space(self) -> bool:

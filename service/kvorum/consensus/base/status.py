@@ -147,7 +147,7 @@ class Status:
 
     def _damage_check(self) -> list[tuple[str, bool]]:
         """Listed only while it fails: a damaged node is ready if the other nodes need it."""
-        is_spared = self._standing.damage is not None and self._clock() < self._standing.spared_until
+        is_spared = self._standing.is_damaged and self._clock() < self._standing.spared_until
         return [("undamaged", False)] if is_spared else []
 
     def _caught_up(self) -> bool:

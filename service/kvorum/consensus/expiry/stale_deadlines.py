@@ -54,7 +54,7 @@ class StaleDeadlines:
             return
         if (now < self._next_look and not urgent) or (standing.term, standing.applied_index) < self._proposed:
             return
-        if standing.damage is None and self._keeper.is_current(now):
+        if not standing.damage.may_be_in_table and self._keeper.is_current(now):
             self._look(now)
 
     def _look(self, now: float) -> None:
@@ -67,7 +67,7 @@ class StaleDeadlines:
         try:
             stale, self._begin = look_for_stale(state.view(), state.lifetimes, begin)
         except Exception as error:
-            if not self._keeper.is_damage(error):
+            if not standing.damage.report_if_damage(error):
                 raise
             return
         self._next_look = now if stale >= MANY else now + max(PAUSE_S, (self._clock() - began) / SHARE)

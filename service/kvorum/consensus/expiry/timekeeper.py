@@ -88,8 +88,6 @@ class Timekeeper:
         self._propose_entry = propose
         self._on_current = on_current
         self._peers_hide = peers_hide
-        self.is_damage: Callable[[BaseException], bool] = lambda _: False
-        """Told of each error of the store."""
         self._real = clock()
         self._time = 0.0
         self._term: Term | None = None
@@ -248,7 +246,7 @@ class Timekeeper:
         try:
             return self._state.keys_due(clock_ms)
         except Exception as error:
-            if not self.is_damage(error):
+            if not self._standing.damage.report_if_damage(error):
                 raise
             return True
 
@@ -262,7 +260,7 @@ class Timekeeper:
         try:
             keys = self._state.overdue_keys(decode_operation(payload, TAG_BYTES))
         except Exception as error:
-            if not self.is_damage(error):
+            if not self._standing.damage.report_if_damage(error):
                 raise
             return None
         version = self._state.applied_index

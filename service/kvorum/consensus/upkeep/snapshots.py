@@ -132,8 +132,6 @@ class Snapshots:
         self.installed_total = 0
         self.failed_total = 0
         self.resumed_total = 0
-        self.is_damage: Callable[[BaseException], bool] = lambda _: False
-        """Told of each error of the store while a snapshot is read."""
 
     # --- sending ---
 
@@ -221,7 +219,7 @@ class Snapshots:
         try:
             return await self._scheduler.next_of(chunks, _END)
         except StorageFailedError as error:
-            if not self.is_damage(error):
+            if not self._standing.damage.report_if_damage(error):
                 raise
             msg = f"the data of node {self._standing.node_id} is damaged"
             raise RemoteError(msg) from error
@@ -426,6 +424,7 @@ class Snapshots:
 
     def _switch(self, manifest: Manifest) -> None:
         """Store and log are durable, and the executor has the store: show them, with nothing else in between."""
+        self._standing.damage.store_replaced()
         self._applier.restart(manifest.index)
         self._standing.end_silence(Silence.INSTALLING)
         self.installed_total += 1

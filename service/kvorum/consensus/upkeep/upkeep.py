@@ -11,6 +11,7 @@ import contextlib
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.damage import UNMONITORED, DamageMonitor
 from kvorum.core.errors import OutOfSpaceError
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ class Upkeep:
         clock: Callable[[], float],
         flush: Callable[[], bool],
         head_start: float = 0.0,
+        damage: DamageMonitor = UNMONITORED,
     ) -> None:
         """
         Begin with nothing counted.
@@ -82,7 +84,9 @@ class Upkeep:
             clock: Monotonic seconds.
             flush: Asks for the store to be flushed; False if that must be asked for again.
             head_start: From 0 to 1. Nodes hold the same garbage, and should not all compact at once.
+            damage: Hears of failed reads. Damage in a table stops the sweep.
         """
+        self._damage = damage
         self._state = state
         self.files = state.files
         self._settings = settings
@@ -103,20 +107,16 @@ class Upkeep:
         self.scale = 1.0
         """Below 1 on a small volume, where the store's levels are smaller by this factor."""
         self.sweeps_total = 0
-        self.is_damage: Callable[[BaseException], bool] = lambda _: False
-        """Told of each error of the store."""
-        self.is_off = False
-        """The store is damaged. If a compaction met the damage, RocksDB would refuse all writes."""
 
     def tick(self, now: float) -> None:
         """Do what is due; called often."""
-        if self.is_off:
+        if self._damage.may_be_in_table:
             self.working, self.pause_s_per_byte = False, 0.0
             return
         try:
             self._work(now)
         except Exception as error:
-            if not self.is_damage(error):
+            if not self._damage.report_if_damage(error):
                 raise
 
     def _work(self, now: float) -> None:
@@ -138,7 +138,7 @@ class Upkeep:
     def finish(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
         state, end = self._state, self._clock() + seconds
-        if self.is_off:
+        if self._damage.may_be_in_table:
             return
         while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
             pass

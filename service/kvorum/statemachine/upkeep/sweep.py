@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.core.errors import OutOfSpaceError, WriteStalledError
+from kvorum.core.errors import WriteStalledError
 from kvorum.statemachine.reads.clears import hides, history_stretch, key_lengths, read_clears
 from kvorum.statemachine.rows.layout import (
     CHANGES,
@@ -178,12 +178,11 @@ class Sweeper:
         """
         Sweep one slice, a millisecond or two; False when there is nothing more to do.
 
-        Raises:
-            OutOfSpaceError: The disk is full; this sweep begins anew with the next step.
+        After an error, such as a full disk or a failed read, this sweep begins anew with the next step.
         """
         try:
             removed = None if self._steps is None else next(self._steps, None)
-        except OutOfSpaceError:
+        except Exception:
             self._begin(self._span[1], b"")
             raise
         if removed is None:

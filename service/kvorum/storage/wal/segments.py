@@ -10,8 +10,11 @@ from bisect import bisect_left, bisect_right
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.damage import DamagedDataError, Fault, Finding
 from kvorum.core.entries import Entry, EntryKind, parse_records
 from kvorum.core.errors import REBUILD, StorageFailedError
+from kvorum.storage.faults import UNREADABLE
+from kvorum.storage.layout import LOG
 from kvorum.storage.wal.layout import Flaw, group_at
 from kvorum.storage.wal.system import REAL
 
@@ -141,8 +144,8 @@ class SegmentIndex:
             group = group_at(data, at, segment.salt)
             if group is None or isinstance(group, Flaw):
                 reason = group.reason if group else "zero length"
-                msg = f"{segment.path} is damaged at offset {offset + at}: {reason}; {REBUILD}"
-                raise StorageFailedError(msg)
+                cause = f"{segment.path} is damaged at offset {offset + at}: {reason}"
+                raise _damaged(cause, Fault.CHECKSUM, segment, offset + at)
             for entry in parse_records(data, group.body, group.end):
                 if entry.kind >= EntryKind.HARD_STATE:
                     if entry.kind == EntryKind.BASE:
@@ -166,7 +169,10 @@ class SegmentIndex:
                 descriptor = self._open[segment.number] = self._system.open_to_read(segment.path)
             return self._system.read(descriptor, end - offset, offset)
         except OSError as error:
-            msg = f"cannot read {segment.path} at offset {offset}: {error}; {REBUILD}"
+            cause = f"cannot read {segment.path} at offset {offset}: {error}"
+            if error.errno in UNREADABLE:
+                raise _damaged(cause, Fault.READ, segment, offset) from error
+            msg = f"{cause}; {REBUILD}"
             raise StorageFailedError(msg) from error
 
     def drop_before(self, index: Index) -> list[Segment]:
@@ -191,3 +197,7 @@ class SegmentIndex:
         for descriptor in self._open.values():
             self._system.close(descriptor)
         self._open.clear()
+
+
+def _damaged(cause: str, fault: Fault, segment: Segment, offset: int) -> DamagedDataError:
+    return DamagedDataError(Finding(cause, fault, f"{LOG}/{segment.path.name}", offset), f"{cause}; {REBUILD}")

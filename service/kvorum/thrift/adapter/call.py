@@ -11,7 +11,6 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, Any, ClassVar, Final
 
-from kvorum.core._damage import damage_behind
 from kvorum.core.codec import identified
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
 from kvorum.thrift.adapter.permissions import ForEverybody
@@ -23,7 +22,7 @@ from kvorum.thrift.adapter.validation import (
     refuse_missing,
 )
 from kvorum.thrift.protocol.codec import Request, encode_reply, encode_unknown_method
-from kvorum.thrift.rules import CLIENT_GONE, DAMAGED, DEFECT
+from kvorum.thrift.rules import CLIENT_GONE
 
 if TYPE_CHECKING:
     from typing import Protocol
@@ -237,8 +236,7 @@ class Call(ABC):
         if isinstance(problem, RequestRefusedError):
             self.fail(problem.refusal)
         else:
-            self.connection.edge.on_defect(self.method.name, problem)
-            self.fail(DAMAGED if damage_behind(problem) else DEFECT)
+            self.fail(self.connection.edge.on_defect(self.method.name, problem))
 
     def forbid(self, rights: Rights, refusal: Refusal) -> None:
         """Answer that the client may not do this."""

@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
     import structlog
 
+    from kvorum.core.errors import Refusal
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.rights import Rights
     from kvorum.security.service_accounts import ServiceAccounts
@@ -58,7 +59,7 @@ class Edge:
         wall: Callable[[], float],
         draw: Callable[[], float],
         engine_statistics: Callable[[], EngineStatistics],
-        on_defect: Callable[[str, BaseException], None],
+        on_defect: Callable[[str, BaseException], Refusal],
         logger: structlog.typing.FilteringBoundLogger,
     ) -> None:
         self.routing = routing

@@ -11,14 +11,12 @@ import math
 from operator import methodcaller
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
 
-from kvorum.core._damage import damage_behind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.statemachine.reads.feed import Commits
 from kvorum.statemachine.rows.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 from kvorum.thrift.adapter.selections import Selections
 from kvorum.thrift.budget import LOG_INTERVAL_S, Budget
 from kvorum.thrift.protocol.replies import encode_event
-from kvorum.thrift.rules import DAMAGED, DEFECT
 
 if TYPE_CHECKING:
     import asyncio
@@ -174,7 +172,7 @@ class Watchers:
         state: AppliedState,
         scheduler: Scheduler,
         clock: Callable[[], float],
-        on_defect: Callable[[str, BaseException], None],
+        on_defect: Callable[[str, BaseException], Refusal],
         later: Callable[[float, Callable[[], None]], asyncio.TimerHandle],
         logger: structlog.typing.FilteringBoundLogger,
     ) -> None:
@@ -288,8 +286,7 @@ class Watchers:
                 self._scheduler.add(self)
                 return
         except Exception as defect:  # noqa: BLE001 - it must not reach those who apply, nor leave the watchers waiting
-            self._on_defect("watch", defect)
-            self._begin(self._end(DAMAGED if damage_behind(defect) else DEFECT))
+            self._begin(self._end(self._on_defect("watch", defect)))
             return
         self.used_s = 0.0
         self._go_on()

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.core._damage import damage_behind
 from kvorum.core.errors import StorageFailedError
+from kvorum.storage.faults import damage_behind
 from kvorum.storage.rocksdb import meaning
 from tests.unit.storage.log_under_test import LogUnderTest, entry
 

@@ -11,10 +11,11 @@ from pathlib import Path
 
 import pytest
 
+from kvorum.core.damage import DamagedDataError
 from kvorum.core.engines import ENGINES
-from kvorum.storage._file_check import STEP_BYTES, DamagedFileError, check_files
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.file_check import STEP_BYTES, check_files
 from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.staging import StagedStores
 from tests.support.tools import as_params
@@ -94,11 +95,11 @@ def test_each_needed_file_is_found_missing_short_or_flipped(files, tmp_path):
         flips = [used - 1] if path.suffix == ".sst" else [0, used - 1]
         for harmed in (b"", whole[: used // 2], *(flipped(whole, offset) for offset in flips)):
             path.write_bytes(harmed)
-            with pytest.raises(DamagedFileError, match=f"{path.parent.name}/{path.name}.* is damaged"):
+            with pytest.raises(DamagedDataError, match=f"{path.parent.name}/{path.name}.* is damaged"):
                 sum(files.check())
         path.write_bytes(whole)
         aside = path.rename(tmp_path / "aside")
-        with pytest.raises(DamagedFileError, match=f"{path.parent.name}/{path.name} cannot be read"):
+        with pytest.raises(DamagedDataError, match=f"{path.parent.name}/{path.name} cannot be read"):
             sum(files.check())
         aside.rename(path)
         assert sum(files.check())

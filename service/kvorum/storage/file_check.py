@@ -11,18 +11,20 @@ import errno
 import os
 import re
 import zlib
-from contextlib import closing
+from contextlib import closing, contextmanager
 from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias, cast
 
-from kvorum.core.errors import StartupError, StorageFailedError
+from kvorum.core.damage import TABLE_SUFFIX, DamagedDataError, Fault, Finding
 from kvorum.storage._manifest import BLOCK_BYTES, ManifestReader
+from kvorum.storage.faults import UNREADABLE
+from kvorum.storage.layout import IDENTITY, LOG, STORE_POINTER
 from kvorum.storage.pin import explained
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, FRAME_BYTES, encode_file_header
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
-    from pathlib import Path
+    from collections.abc import Callable, Generator, Iterator
 
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.engines import Engine
@@ -40,40 +42,46 @@ PAGE_BYTES: Final = 4096
 _TABLE_MAGIC: Final = (0x88E241B785F4CFF7).to_bytes(8, "little")
 """The last bytes of every table."""
 _CURRENT: Final = re.compile(rb"MANIFEST-\d+\n")
-_DAMAGE: Final = frozenset({errno.ENOENT, errno.EIO, errno.EBADMSG, getattr(errno, "EUCLEAN", errno.EIO)})
-"""With the last two, Linux's file systems report damage to their own structures."""
 
 _Steps: TypeAlias = "Generator[int, None, None]"
 
 
-class DamagedFileError(StorageFailedError):
-    """A file that the next start needs is missing or damaged."""
-
-
-def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLog) -> _Steps:
+def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLog, only: str = "") -> _Steps:
     """
     Check the files in small steps, each of which blocks and yields the number of bytes that it has read.
 
     Any thread may take a step. A table is fetched from the disk anew, but only its size and its end are checked:
     reading the rows afterwards does the rest.
 
+    Args:
+        directory: Of the node.
+        stores: Its store.
+        log: Its log.
+        only: A `Finding.file`. All other files are left out.
+
     Raises:
-        DamagedFileError: The text names the file and the flaw.
+        DamagedDataError: A file is missing, unreadable or wrong.
         OSError: A file could not be checked, for example for lack of descriptors.
         StorageFailedError: The directory was moved or deleted.
     """
-    try:
-        directory.check_own_files()
-    except StartupError as error:
-        raise DamagedFileError(explained(str(error)).partition("; ")[0]) from error  # without the advice
-    except OSError as error:
-        raise _as_damage(error.filename or directory.path, error) from error
+    for name in (IDENTITY, STORE_POINTER):
+        if only in ("", name):
+            with _as_damage(directory, name):
+                directory.read_again(name)
     yield PAGE_BYTES
     engine = cast("Engine", stores.engine)
-    yield from _while_needed(_check_store(engine), lambda: stores.engine is engine)
+    store = Path(explained(str(engine.path))).name  # during an install, the directory names the next store already
+
+    def is_current() -> bool:
+        return stores.engine is engine
+
+    if not only or only.startswith((f"{store}/CURRENT", f"{store}/MANIFEST")):
+        yield from _while_needed(_check_manifest(directory, store, engine), is_current)
+    yield from _while_needed(_check_tables(directory, store, engine, only), is_current)
     for segment in log.segments():
-        steps = _check_file(directory.pin.route(segment.path), partial(_read_segment, segment))
-        yield from _while_needed(steps, partial(log.keeps, segment))
+        if only in ("", name := f"{LOG}/{segment.path.name}"):
+            steps = _check_file(directory, name, partial(_read_segment, segment))
+            yield from _while_needed(steps, partial(log.keeps, segment))
 
 
 def _while_needed(steps: _Steps, is_needed: Callable[[], bool]) -> _Steps:
@@ -89,28 +97,30 @@ def _while_needed(steps: _Steps, is_needed: Callable[[], bool]) -> _Steps:
                 raise
 
 
-def _check_file(path: Path, read: Callable[[BinaryIO], _Steps]) -> _Steps:
-    """``read`` raises ValueError for a flaw."""
+def _check_file(directory: DataDirectory, name: str, read: Callable[[BinaryIO], _Steps]) -> _Steps:
+    with _as_damage(directory, name) as route, route.open("rb") as file:
+        yield from read(file)
+
+
+@contextmanager
+def _as_damage(directory: DataDirectory, name: str) -> Iterator[Path]:
+    """Gives the route to a file. The block raises ValueError for wrong bytes, and OSError for a failed read."""
+    path = directory.path / name
     try:
-        with path.open("rb") as file:
-            yield from read(file)
-    except (OSError, ValueError) as error:
-        raise _as_damage(path, error) from error
+        yield directory.pin.route(path)
+    except ValueError as error:
+        raise DamagedDataError(Finding(f"{path} is damaged: {error}", Fault.CHECKSUM, name)) from error
+    except OSError as error:
+        if error.errno not in {*UNREADABLE, errno.ENOENT}:
+            raise  # it says nothing about the file
+        directory.pin.check()
+        raise DamagedDataError(Finding(f"{path} cannot be read: {error.strerror}", Fault.READ, name)) from error
 
 
-def _as_damage(path: Path, error: OSError | ValueError) -> DamagedFileError:
-    """Raises the error itself if it says nothing about the file."""
-    if isinstance(error, ValueError):
-        return DamagedFileError(explained(f"{path} is damaged: {error}"))
-    if error.errno not in _DAMAGE:
-        raise error
-    return DamagedFileError(explained(f"{path} cannot be read: {error.strerror}"))
-
-
-def _check_store(engine: Engine) -> _Steps:
+def _check_manifest(directory: DataDirectory, store: str, engine: Engine) -> _Steps:
     # The tables first: RocksDB records a table before using it, so a MANIFEST that is read later has the record.
-    sizes = engine.table_sizes()
-    manifest, reader = _current_manifest(engine.path), ManifestReader(sizes)
+    reader = ManifestReader(engine.table_sizes())
+    manifest = _current_manifest(directory, store)
 
     def read_manifest(file: BinaryIO) -> _Steps:
         yield from _read_blocks(reader, file)
@@ -118,27 +128,32 @@ def _check_store(engine: Engine) -> _Steps:
             msg = f"its end is lost, with the record of table {min(lost)[0]}"
             raise ValueError(msg)
 
-    yield from _while_needed(_check_file(manifest, read_manifest), lambda: _current_manifest(engine.path) == manifest)
+    steps = _check_file(directory, manifest, read_manifest)
+    yield from _while_needed(steps, lambda: _current_manifest(directory, store) == manifest)
+
+
+def _check_tables(directory: DataDirectory, store: str, engine: Engine, only: str) -> _Steps:
+    sizes = engine.table_sizes()
     while sizes:
         number, size = sizes.popitem()
+        if only not in ("", name := f"{store}/{number:06d}{TABLE_SUFFIX}"):
+            continue
         try:
-            yield from _check_file(engine.path / f"{number:06d}.sst", partial(_read_table, size))
-        except DamagedFileError:
+            yield from _check_file(directory, name, partial(_read_table, size))
+        except DamagedDataError:
             live = engine.table_sizes()
             if number in live:
                 raise
             sizes = dict(sizes.items() & live.items())
 
 
-def _current_manifest(store: Path) -> Path:
-    path = store / "CURRENT"
-    try:
-        name = path.read_bytes()
-    except OSError as error:
-        raise _as_damage(path, error) from error
-    if not _CURRENT.fullmatch(name):
-        raise _as_damage(path, ValueError("it names no MANIFEST"))
-    return store / name.decode().strip()
+def _current_manifest(directory: DataDirectory, store: str) -> str:
+    with _as_damage(directory, f"{store}/CURRENT") as route:
+        name = route.read_bytes()
+        if not _CURRENT.fullmatch(name):
+            msg = "it names no MANIFEST"
+            raise ValueError(msg)
+    return f"{store}/{name.decode().strip()}"
 
 
 def _read_blocks(reader: ManifestReader, file: BinaryIO) -> _Steps:
