@@ -30,7 +30,7 @@ def encode_mark(findings: Iterable[Finding]) -> str:
     """One line for each finding. The cause comes first, because 0.10.0 shows the whole file as the cause."""
     lines = []
     for finding in findings:
-        cause, offset = finding.cause.replace("\n", " "), "-" if finding.offset is None else finding.offset
+        cause, offset = " ".join(finding.cause.splitlines()), "-" if finding.offset is None else finding.offset
         lines.append(f"{cause}\t{finding.fault}\t{finding.file}\t{offset}\n")
     return "".join(lines)
 
