@@ -104,6 +104,11 @@ class Release:
         return self not in (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)
 
     @property
+    def has_notes(self) -> bool:
+        """The files `peers.json`, `scan` and `DAMAGED`."""
+        return self not in EARLIER[: EARLIER.index(TENTH)]
+
+    @property
     def has_fences(self) -> bool:
         """On nodes; a `file:` database stays at cluster version 8."""
         return self.cluster_version >= 9
@@ -154,6 +159,13 @@ def as_programs(releases):
     """Parameters of a test that runs these releases. CI runs the last release and today's code, and no older one."""
     recent = (EARLIER[-1], TODAY)
     return [pytest.param(each, id=each.name, marks=() if each in recent else pytest.mark.extended) for each in releases]
+
+
+def as_further_data(releases):
+    """Parameters of a further test on data that CI opens anyway. CI runs the first and the last of these releases."""
+    releases = list(releases)
+    ends = (releases[0], releases[-1])
+    return [pytest.param(each, id=each.name, marks=() if each in ends else pytest.mark.extended) for each in releases]
 
 
 def alone(cluster, release):

@@ -10,10 +10,11 @@ import pytest
 import kvorum
 from tests.releases.old_archives import archiving, exported
 from tests.releases.old_data import command, standalone
-from tests.releases.released import EARLIER, TODAY, as_programs, output
+from tests.releases.released import EARLIER, TODAY, as_further_data, as_programs, output
 
 WITH_ARCHIVES = [each for each in EARLIER if each.has_tasks]
 each_release = pytest.mark.parametrize("release", WITH_ARCHIVES, ids=str)
+first_and_last_in_ci = pytest.mark.parametrize("release", as_further_data(WITH_ARCHIVES))
 
 
 @pytest.fixture
@@ -33,7 +34,7 @@ def listed(prefix):
 
 
 @pytest.mark.parametrize("name", ["plain", "encrypted", "second backup", "mistake", "restored"])
-@each_release
+@first_and_last_in_ci
 def test_each_moment_has_the_keys_that_were_read_then(release, prefix, name) -> None:
     """By its version, and by its time, which means the cluster that ran then."""
     then = release.expected("archive")["moments"][name]
@@ -66,7 +67,7 @@ def test_prefix_alone_restores_the_end_of_the_restored_cluster(release, prefix, 
     assert found == release.expected("archive")["moments"]["end"]["keys"]
 
 
-@each_release
+@first_and_last_in_ci
 def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_path) -> None:
     """It ran with --keep-for, so a save with --keep 1 deletes none of its moments."""
     before, then = set((tmp_path / "data/backups").rglob("*")), release.expected("archive")["moments"]["restored"]

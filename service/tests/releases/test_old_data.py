@@ -11,7 +11,7 @@ from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient
 from tests.releases import fences, program, shop
 from tests.releases.old_data import command, has_its_users, is_whole, keeping_ttls, standalone
-from tests.releases.released import EARLIER, FIRST, SECOND, THIRD
+from tests.releases.released import EARLIER, FIRST, SECOND, THIRD, as_further_data
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
     from tests.support.harness import Node
 
 each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
+first_and_last_in_ci = pytest.mark.parametrize("release", as_further_data(EARLIER))
 
 
 @pytest.fixture
@@ -64,7 +65,7 @@ async def test_directory_of_a_killed_node_opens_whole(release, unpack, make_clus
     await has_its_users(node, expected, monkeypatch)
 
 
-@each_release
+@first_and_last_in_ci
 async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unpack, make_cluster, monkeypatch) -> None:
     """All three were killed at once. Afterwards they hold the same data."""
     cluster = make_cluster()
@@ -94,7 +95,7 @@ async def test_old_fences_still_exclude_their_writes(release, unpack, make_clust
         await fences.excludes(node, client)
 
 
-@each_release
+@first_and_last_in_ci
 async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeypatch) -> None:
     """It is older than the longest TTL, so its keys are kept on request."""
     cluster = make_cluster(1)

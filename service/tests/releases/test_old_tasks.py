@@ -16,7 +16,7 @@ from kvorum_client.tasks._stored import totals
 from kvorum_client.tasks.eager import EagerWorker
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_programs, output
+from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_further_data, as_programs, output
 from tests.support.waiting import until
 
 each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
@@ -41,7 +41,7 @@ def test_old_jobs_show_what_they_showed(release, url) -> None:
         assert app.job(found["jobs"]["cbor"]["id"]).result(0) == mailer.CBOR
 
 
-@each_release
+@pytest.mark.parametrize("release", as_further_data(each for each in EARLIER if each.has_tasks))
 def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
     """A key keeps a duplicate out, the dead worker holds the limit until its lease ends, and schedules catch up."""
     with kvorum.connect(url) as db:

@@ -23,6 +23,7 @@ from kvorum.testing import Process
 from tests.releases import fences
 from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
 from tests.releases.write_archive import write_archive
+from tests.releases.write_notes import write_notes
 from tests.support import fork_server
 from tests.support.harness import Cluster
 from tests.support.wire import get_read_version
@@ -117,6 +118,17 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     return found
 
 
+def write_nodes_with_notes(release: Release, folder: Path) -> dict:
+    folder.mkdir()
+    cluster = Cluster(folder, 3, SETTINGS, patient=False)
+    for node in cluster.nodes:
+        node.program = [*release.python, "-c", TWO_YEARS_AGO, "kvorum"]
+    try:
+        return asyncio.run(write_notes(cluster))
+    finally:
+        cluster.kill()
+
+
 def write_file_database(release: Release, folder: Path) -> dict:
     begin(release, f"file:{folder}/data")
     return crash(release, f"file:{folder}/data")
@@ -188,6 +200,8 @@ def main(name: str) -> None:
             expected["restarts"] = write_tasks(release, folder / "restarts", "restarts", slots=2)
         if release.has_celery:
             expected["celery"] = write_celery(release, folder / "celery")
+        if release.has_notes:
+            expected["notes"] = write_nodes_with_notes(release, folder / "notes")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
