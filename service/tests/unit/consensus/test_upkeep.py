@@ -13,6 +13,7 @@ from kvorum.consensus.upkeep.upkeep import Upkeep
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind
+from kvorum.statemachine.rows.layout import SWEEP_KEY
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.unit.statemachine.conftest import Store
 
@@ -271,3 +272,23 @@ def test_sweep_that_is_stopped_at_any_step_ends_in_an_idle_store(node, steps):
     node.settle()
 
     assert not node.holds(value)
+
+
+def test_sweep_that_a_failed_read_interrupts_begins_anew(tmp_path, monkeypatch):
+    """Otherwise the sweep would seem done, and `reclaim` would report success."""
+
+    def fail(*_):
+        raise OSError
+
+    store = Store(RocksdictEngine.open(tmp_path))
+    sweeper = store.executor.sweeper
+    sweeper.start()
+    with monkeypatch.context() as patch:
+        patch.setattr(store.engine, "iterate", fail)
+        with pytest.raises(OSError):  # noqa: PT011 - any error
+            sweeper.step()
+    assert store.engine.get(SWEEP_KEY) is not None
+    while sweeper.step():
+        pass
+    assert store.engine.get(SWEEP_KEY) is None
+    store.engine.close()

@@ -160,6 +160,6 @@ def test_mark_keeps_its_fields_whatever_the_cause_holds():
 
 @pytest.mark.parametrize("words", ["Input/output error", "I/O error"], ids=["glibc", "musl"])
 def test_failed_read_of_rocksdb_has_fields(node, words):
-    """rocksdict raises a bare exception."""
+    """The binding raises a bare exception."""
     node.damage.report_if_damage(Exception(f"IO error: While pread offset 7 len 9: {node.path / node.table}: {words}"))
     assert [finding[1:] for finding in node.damage.findings] == [(Fault.READ, node.table, 7)]
