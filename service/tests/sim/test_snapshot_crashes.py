@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from kvorum_sim.process import Process
 
 SHORT = Bounds(retain_entries=20, flush_entries=50)
+SLOW_BYTES_PER_S = 10_000_000
+"""A chunk then takes longer than `World.until` needs to notice the one before."""
 
 
 def settled(world: World, node_id: int) -> bool:
@@ -184,6 +186,7 @@ def test_stream_that_breaks_is_gone_on_with_where_it_broke(seed: int) -> None:
     async def story() -> None:
         follower = await a_follower_behind(world)
         await fill(world, 320, padding=bytes(6000))
+        world.network.bytes_per_s = SLOW_BYTES_PER_S
         process = world.start(follower)
         snapshots = process.consensus.snapshots
         assert snapshots is not None
@@ -230,6 +233,7 @@ def test_follower_whose_snapshot_broke_tells_the_leader_once_it_gets_through() -
     async def story() -> None:
         behind = await a_follower_behind(world)
         await fill(world, 400, padding=bytes(20_000))
+        world.network.bytes_per_s = SLOW_BYTES_PER_S
         leader = world.leader()
         assert leader is not None
         snapshots = world.start(behind).consensus.snapshots
@@ -241,5 +245,29 @@ def test_follower_whose_snapshot_broke_tells_the_leader_once_it_gets_through() -
         await asyncio.sleep(3)
         world.network.forged.clear()
         await world.until(world.converged, within_s=20, what="all nodes to agree again")
+
+    world.run(story())
+
+
+def test_stream_may_break_any_number_of_times_while_it_gets_on(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only connections that bring no row count against it."""
+    monkeypatch.setattr(snapshots, "RESUMES_MAX", 1)
+    world = World(1, bounds=SHORT)
+
+    async def story() -> None:
+        behind = await a_follower_behind(world)
+        await fill(world, 80, padding=bytes(60_000))
+        world.network.bytes_per_s = SLOW_BYTES_PER_S
+        leader = world.leader()
+        receiver = world.start(behind).consensus.snapshots
+        for _ in range(3):
+            enough = receiver.received_bytes_total + 600_000
+            while receiver.received_bytes_total < enough:
+                await asyncio.sleep(0.0005)
+            world.network.break_link(leader.node_id, behind)
+            world.network.break_link(behind, leader.node_id)
+        await world.until(lambda: receiver.installed_total > 0, within_s=60, what="the snapshot is installed")
+        assert leader.consensus.snapshots.resumed_total == 3
+        assert receiver.failed_total == 0
 
     world.run(story())

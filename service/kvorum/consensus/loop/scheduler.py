@@ -116,6 +116,42 @@ class Scheduler:
         self._steps += 1
 
 
+class PacedWalk(Generic[Item]):
+    """
+    Draws the items of a long walk: without a pause from an idle node, with one before each step from a busy node.
+
+    A request needs several turns of the loop. Without the pauses it would wait for a step in each of them.
+    """
+
+    def __init__(
+        self, scheduler: Scheduler, items: Iterator[Item], log_position: Callable[[], object], pause_s: float
+    ) -> None:
+        """``log_position`` changes with every write. Reads and other walks show in the scheduler's time."""
+        self._scheduler = scheduler
+        self._items = items
+        self._log_position = log_position
+        self._pause_s = pause_s
+        self._position_seen = log_position()
+        self._reading_s_if_alone = scheduler.reading_s
+
+    async def next(self, end: Item) -> Item:
+        """As `Scheduler.next_of`."""
+        if self._have_others_worked():
+            await asyncio.sleep(self._pause_s)
+        draw = _Draw(self._items, end)
+        self._scheduler.add(draw)
+        item = await draw.drawn
+        self._reading_s_if_alone += draw.used_s
+        return item
+
+    def _have_others_worked(self) -> bool:
+        """Since the last call."""
+        position, reading_s = self._log_position(), self._scheduler.reading_s
+        have_worked = position != self._position_seen or reading_s != self._reading_s_if_alone
+        self._position_seen, self._reading_s_if_alone = position, reading_s
+        return have_worked
+
+
 class _Draw(Generic[Item]):
     """One item of an iterator, for a task that waits for it."""
 

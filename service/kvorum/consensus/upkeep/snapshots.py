@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum.consensus.base import frames
 from kvorum.consensus.base.standing import Silence
+from kvorum.consensus.loop.scheduler import PacedWalk
 from kvorum.consensus.loop.tasks import create_task
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import RemoteError, StorageFailedError, WriteStalledError
@@ -43,7 +44,7 @@ SAVES_MAX: Final = 2
 """Snapshots that are drawn for files at once; they never take the place of a member."""
 
 PAUSE_S: Final = 0.001
-"""Pause between two steps, each of which takes about as long: a stream gets at most half of a busy loop."""
+"""Pause between two steps while the node has other work: a stream gets at most half of a busy loop."""
 
 OFFER_S: Final = 5.0
 """An offer that nobody takes up in this time is over."""
@@ -55,8 +56,10 @@ CAUGHT_UP_ENTRIES: Final = 1000
 """After an install the log is kept for the follower until it is this close, or has made no progress for `INSTALL_S`."""
 
 RESUMES_MAX: Final = 5
+"""A broken stream is given up when so many further connections in a row have brought no row."""
+
 RETRY_S: Final = 1.0
-"""A broken stream is gone on with this often, after this pause; a failed attempt is reported after the same pause."""
+"""A broken stream is gone on with after this pause; a failed attempt is reported after the same pause."""
 
 _END: Final = b""
 """Stands after the last chunk of an export; no chunk is empty."""
@@ -80,6 +83,13 @@ class _Outgoing:
     connection: object | None = None
     """Stands for the connection that draws it now; a newer one takes its place, for the old one may be dead."""
     idle_since: float = 0.0
+
+    def drawn_by(self, connection: object, chunks: Iterator[bytes | None]) -> Iterator[bytes | None]:
+        """The chunks and `_END`. Safety: a replaced connection takes no further step, which would spoil the digest."""
+        while self.connection is connection:
+            yield next(chunks, _END)
+        msg = "the snapshot is drawn over another connection now"
+        raise RemoteError(msg)
 
 
 class Snapshots:
@@ -191,17 +201,14 @@ class Snapshots:
         """
         outgoing, chunks = self._find(peer, _decode_request(request))
         me = outgoing.connection = object()
+        walk = self._paced(outgoing.drawn_by(me, chunks))
         self._streams.add(me)
         began = self._clock()
         try:
-            while (chunk := await self._next_chunk(chunks)) != _END:
+            while (chunk := await self._next_chunk(walk)) != _END:
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk
-                await asyncio.sleep(PAUSE_S)
-                if outgoing.connection is not me:
-                    msg = "the snapshot is drawn over another connection now"
-                    raise RemoteError(msg)
             self.sent_total += 1
             self.durations["send"].observe(self._clock() - began)
             self._logger.info(
@@ -215,9 +222,17 @@ class Snapshots:
                 if peer in self._offers:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
 
-    async def _next_chunk(self, chunks: Iterator[bytes | None]) -> bytes | None:
+    def _paced(self, chunks: Iterator[bytes | None]) -> PacedWalk[bytes | None]:
+        return PacedWalk(self._scheduler, chunks, self._log_position, PAUSE_S)
+
+    def _log_position(self) -> tuple[Index, Index]:
+        machine = self._standing.machine
+        assert machine is not None
+        return machine.last_index, self._executor.applied_index
+
+    async def _next_chunk(self, walk: PacedWalk[bytes | None]) -> bytes | None:
         try:
-            return await self._scheduler.next_of(chunks, _END)
+            return await walk.next(_END)
         except StorageFailedError as error:
             if not self._standing.damage.report_if_damage(error):
                 raise
@@ -259,12 +274,11 @@ class Snapshots:
             raise RemoteError(msg)
         self._saves += 1
         try:
-            chunks = Export(self._executor.view(), self.manifest()).chunks()
-            while (chunk := await self._next_chunk(chunks)) != _END:
+            walk = self._paced(Export(self._executor.view(), self.manifest()).chunks())
+            while (chunk := await self._next_chunk(walk)) != _END:
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk
-                await asyncio.sleep(PAUSE_S)
         finally:
             self._saves -= 1
 
@@ -375,27 +389,33 @@ class Snapshots:
 
     async def _fetch(self, peer: NodeId, engine: StorageEngine) -> Manifest:
         """Fill an engine from a peer's stream, going on where it broke."""
-        assert self._links is not None
         incoming = Import(engine)
         check = incoming.check
-        for attempt in range(RESUMES_MAX + 1):
+        fruitless = 0
+        while True:
+            rows_before = check.rows
             try:
-                async for chunk in self._links.fetch(peer, _encode_request(check.manifest, check.last_key)):
-                    await self._store(incoming, chunk)
-                    if check.manifest is not None and not check.rows:
-                        self._must_be_wanted(check.manifest)
-                if check.finished:
-                    assert check.manifest is not None
-                    return check.manifest
+                return await self._fetch_rest(peer, incoming)
             except RemoteError as error:
-                if not check.rows or attempt == RESUMES_MAX:
+                fruitless = 0 if check.rows > rows_before else fruitless + 1
+                if not check.rows or fruitless == RESUMES_MAX:
                     raise
                 self._logger.info("snapshot interrupted, going on", peer=peer, rows=check.rows, reason=str(error))
-            if not check.rows:
-                break
             await asyncio.sleep(RETRY_S)
-        msg = "the stream of the snapshot ended too early"
-        raise RemoteError(msg)
+
+    async def _fetch_rest(self, peer: NodeId, incoming: Import) -> Manifest:
+        """Draw what has not arrived yet, over one connection."""
+        assert self._links is not None
+        check = incoming.check
+        async for chunk in self._links.fetch(peer, _encode_request(check.manifest, check.last_key)):
+            await self._store(incoming, chunk)
+            if check.manifest is not None and not check.rows:
+                self._must_be_wanted(check.manifest)
+        if not check.finished:
+            msg = "the stream of the snapshot ended too early"
+            raise RemoteError(msg)
+        assert check.manifest is not None
+        return check.manifest
 
     def _must_be_wanted(self, manifest: Manifest) -> None:
         own = self._standing.cluster_id
@@ -415,7 +435,7 @@ class Snapshots:
         while True:
             try:
                 for _ in steps:
-                    await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(0)
             except WriteStalledError:
                 await asyncio.sleep(10 * PAUSE_S)
                 steps = incoming.rest()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections import deque
 
 import pytest
 
-from kvorum.consensus.loop.scheduler import SLICE_S, STEPS_MAX, Scheduler
+from kvorum.consensus.loop.scheduler import SLICE_S, STEPS_MAX, PacedWalk, Scheduler
 from tests.support.seeds import clock_start
 
 STEP_S = SLICE_S / 10
@@ -113,3 +114,28 @@ async def test_scheduler_draws_items_for_tasks():
     with pytest.raises(OSError, match="broken"):
         await scheduler.next_of(drawn, 0)
     assert 0 == await scheduler.next_of(drawn, 0)
+
+
+@pytest.mark.parametrize("other_work", ["read", "write"])
+async def test_walk_pauses_only_after_other_work(other_work):
+    """The pause is an hour here, so an item that arrives has had none."""
+    ticks = itertools.count(clock_start(), STEP_S)
+    scheduler = Scheduler(lambda: next(ticks), asyncio.get_running_loop().call_soon)
+    log = []
+    walk = PacedWalk(scheduler, itertools.count(), lambda: len(log), pause_s=3600)
+
+    async def arrives() -> bool:
+        drawing = asyncio.create_task(walk.next(-1))
+        for _ in range(10):
+            await asyncio.sleep(0)
+        return not drawing.cancel()
+
+    for _ in range(50):
+        assert await arrives()
+    if other_work == "read":
+        scheduler.reading_s += STEP_S
+    else:
+        log.append("entry")
+
+    assert not await arrives()
+    assert await arrives()
