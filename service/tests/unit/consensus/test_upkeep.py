@@ -285,7 +285,7 @@ def test_sweep_that_a_failed_read_interrupts_begins_anew(tmp_path, monkeypatch):
     sweeper.start()
     with monkeypatch.context() as patch:
         patch.setattr(store.engine, "iterate", fail)
-        with pytest.raises(OSError):  # noqa: PT011 - any error
+        with pytest.raises(OSError):
             sweeper.step()
     assert store.engine.get(SWEEP_KEY) is not None
     while sweeper.step():
