@@ -10,10 +10,11 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.config.endpoints import local_socket
+from kvorum.observe.long_answers import LINES
 from kvorum_client import KvorumError, Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
 HTTP_HINT: Final = "a node started without a list of nodes serves HTTP only with --http-port"
 
@@ -129,6 +130,20 @@ class AdminClient:
         with self.open("POST", path, json.dumps(arguments).encode()) as response:
             return _document(response)
 
+    def post_long(
+        self, path: str, arguments: Mapping[str, object], on_progress: Callable[[dict[str, Any]], None]
+    ) -> dict[str, Any]:
+        """As `post`, for work on which the node reports. Each report starts this client's timeout again."""
+        with self.open("POST", f"{path}?progress=true", json.dumps(arguments).encode()) as response:
+            try:
+                status, body = read_answer(response, on_progress)
+                if status == _OK:
+                    return dict(json.loads(body))
+            except (OSError, HTTPException, ValueError, KeyError, TypeError) as problem:
+                message = f"{self.answered_by} broke off: {problem}; check with kvorum member list"
+                raise AdminError(message, "TIMEOUT") from problem
+        raise _refusal(self.answered_by, status, body)
+
     def open(self, method: str, path: str, body: bytes | None = None) -> HTTPResponse:
         """
         A response whose body has not been read; close it.
@@ -222,6 +237,18 @@ class AdminClient:
         except KvorumError as problem:
             raise AdminError(str(problem), "UNAUTHENTICATED") from problem
         return {"Authorization": f"Bearer {self._token.current()}"}
+
+
+def read_answer(response: HTTPResponse, on_progress: Callable[[dict[str, Any]], None]) -> tuple[int, bytes]:
+    """The status and the body of an answer, which may follow lines of progress (`observe.long_answers`)."""
+    if response.headers.get_content_type() != LINES:
+        return response.status, response.read()
+    for line in map(json.loads, response):
+        if "status" in line:
+            return line["status"], line["body"].encode()
+        on_progress(line["progress"])
+    message = "the connection ended before the work did"
+    raise ConnectionError(message)
 
 
 def _refusal(http: str, status: int, body: bytes) -> AdminError:

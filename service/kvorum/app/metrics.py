@@ -62,7 +62,12 @@ def store_metrics(
 ) -> Iterable[Metric]:
     """The store: RocksDB, and what the state machine keeps in it."""
     figures = engine.statistics()
-    yield gauge("kvorum_backend_size_bytes", "Bytes of the store on disk.", figures.bytes_on_disk)
+    yield gauge("kvorum_backend_size_bytes", "Bytes of the store on disk, without held files.", figures.bytes_on_disk)
+    yield gauge(
+        "kvorum_backend_held_bytes",
+        "Bytes of replaced files that a reader, such as a backup, still holds. They don't count towards the quota.",
+        figures.held_bytes,
+    )
     yield gauge(
         "kvorum_backend_quota_bytes",
         "The store's quota. A store of this size is full. 0 without a quota.",

@@ -15,7 +15,7 @@ import time
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 import structlog
 
@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
     from kvorum.restore.at_startup import Restoring
+    from kvorum.storage.engines import Engine
 
 STOP_GRACE_S = 5.0
 """How long a stopping node answers what is under way: well inside Kubernetes' default grace of 30 s."""
@@ -285,9 +286,12 @@ class Node:
             self.pauses.watch()
             # Imported late: a standalone node without HTTP must not pay for it.
             from kvorum.app.administration.admin import Administration, http_callers  # noqa: PLC0415
+            from kvorum.app.administration.reclaim import Reclaimer  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
             access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups)
+            hasher, algorithm = self._state_hasher(), self.settings.consensus.algorithm
+            reclaimer = Reclaimer(self.consensus, self.executor, hasher, self._engine_on_disk)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
                 self.settings.http_port,
@@ -296,10 +300,9 @@ class Node:
                 ready=self.consensus.status.readiness,
                 started=lambda: self.started,
                 status=partial(reports.status, self),
-                state_hash=self._state_hasher().at,
-                admin=Administration(
-                    self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm, feed
-                ),
+                state_hash=hasher.at,
+                hash_progress=hasher.progress,
+                admin=Administration(self.cluster, self.consensus, access, self._wanted, algorithm, feed, reclaimer),
                 callers=http_callers(self.settings, access),
                 connections_max=http_max(self.descriptors),
                 entrance=(lambda accept: accept) if self.encryption is None else self.encryption.http_entrance,
@@ -327,9 +330,17 @@ class Node:
         self._recognise_pods()
         self.started = True
 
+    def _engine_on_disk(self) -> Engine:
+        return cast("Engine", self.engine)
+
     def _state_hasher(self) -> StateHasher:
         return StateHasher(
-            self.executor, self.consensus.applier, self.scheduler, self._defect, self.damage.report_if_damage
+            self.executor,
+            self.consensus.applier,
+            self.scheduler,
+            self._defect,
+            self.damage.report_if_damage,
+            lambda: self._engine_on_disk().table_ends(),
         )
 
     def _plan_scans(self) -> None:

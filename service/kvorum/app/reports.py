@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING, Protocol
 
 import kvorum
@@ -179,6 +180,9 @@ def _status_of_data(node: Parts) -> dict[str, object]:
 
 
 def sizes(node: Parts) -> dict[str, int]:
-    """The size of the store, and the room that it has."""
-    stored = node.stores.engine.files().bytes
-    return {"bytes": stored, "quota_bytes": node.quota.limit_bytes, "free_bytes": node.space.free_bytes}
+    """The size of the store, and the room that it has. Held files count as free, or caches would shrink for them."""
+    figures = node.stores.engine.statistics()
+    with contextlib.suppress(OSError):  # the watch over the volume deals with that
+        node.space.look()  # files that were just released must not be missing from both figures
+    free_bytes = node.space.free_bytes + figures.held_bytes
+    return {"bytes": figures.bytes_on_disk, "quota_bytes": node.quota.limit_bytes, "free_bytes": free_bytes}

@@ -143,6 +143,10 @@ class _Waiting:
         """Refuse: the data is not open."""
         return self._refusal()
 
+    def reclaim_progress(self) -> dict[str, object]:
+        """Nothing: every reclaim is refused."""
+        return {}
+
     async def snapshot(self, *, stale: bool) -> Refusal:  # noqa: ARG002 - the port's shape
         """Refuse: the data is not open."""
         return self._refusal()

@@ -40,11 +40,15 @@ class Target:
     token: Token | None = field(default_factory=Token.of_environment)
     address: Address | None = None
     """Of the URL, if there is one, with the timeout and the files above."""
+    is_timeout_given: bool = False
+    """Whether the timeout is from the flag or the URL, and not the command's default."""
 
     @classmethod
     def of(cls, context: typer.Context, url: str | None = None, **options: Any) -> Target:
         """A URL wins over ``--endpoints`` and the environment; these give only what it leaves out."""
         files = tls_of_environment()
+        typed = {name for name in options if getattr(context.get_parameter_source(name), "name", "") == "COMMANDLINE"}
+        options["is_timeout_given"] = "timeout" in typed
         if url is None:
             if "endpoints" in options and os.environ.get("KVORUM_URL"):
                 note('KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"')
@@ -59,14 +63,13 @@ class Target:
         if "http_endpoints" in options and not address.endpoints:
             hint = "; give its directory node_0 with --from-directory" if "from_directory" in context.params else ""
             usage_error(f"this command asks a cluster, and the URL names a database without a server{hint}")
-        typed = {name for name in options if getattr(context.get_parameter_source(name), "name", "") == "COMMANDLINE"}
         if "endpoints" in typed:
             note("--endpoints is ignored beside --url")
         options["endpoints"] = ",".join(address.endpoints)
         if "http_endpoints" not in typed:
             options["http_endpoints"] = None  # those of the environment belong to its endpoints
         if "timeout" not in typed and address.timeout_s != TIMEOUT_S:
-            options["timeout"] = address.timeout_s
+            options.update(timeout=address.timeout_s, is_timeout_given=True)
         if address.token_file:
             options["token"] = Token(file=address.token_file)
         if address.tls is not None:

@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import json
 from dataclasses import dataclass, field
-from functools import partial
-from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.admin.client import HTTP_HINT, AdminError
 from kvorum.cli._outsiders import warn_of_former_members
 from kvorum.cli._soundness import damage_lines
 from kvorum.cli.declare import command
+from kvorum.cli.hash_request import PAGE_TIMEOUT_S, HashRequest, NoHashError
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, print_json
+from kvorum.cli.progress import progress
 from kvorum.cli.status import two_leaders
 from kvorum.cli.status_pages import must_be_one_cluster, visit
 from kvorum.cli.target import Target, cluster
@@ -22,7 +21,7 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError, UnavailableError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Mapping, Sequence
 
     from kvorum.cli.nodes import Node
 
@@ -33,10 +32,7 @@ LEAD_S: Final = 0.5
 
 ROUNDS_MAX: Final = 20
 ROUND_PAUSE_S: Final = 0.25
-PAGE_TIMEOUT_S: Final = 10.0
-HASH_TIMEOUT_S: Final = 60.0
-_MOVED_ON: Final = 409
-_FAILED: Final = 500
+DRAW_S: Final = 0.25
 _HTTP_HELP: Final = f"Hashes come over HTTP: name the endpoints with --http-endpoints if they differ; {HTTP_HINT}"
 
 
@@ -46,7 +42,7 @@ class Verdict:
 
     applied_index: int
     hashes: dict[str, str]
-    not_asked: dict[str, str] = field(default_factory=dict)
+    not_asked: dict[str, AdminError] = field(default_factory=dict)
     """Why the other nodes could not be asked."""
 
     @property
@@ -66,28 +62,35 @@ def _read_page(node: Node) -> dict[str, Any] | AdminError:
     return page if page.get("cluster_id") else AdminError(str(page.get("reason", "it belongs to no cluster yet")))
 
 
-def _hash_at(node: Node, index: int) -> str | AdminError | None:
-    """Hash of a node's data at an applied index; None if the node has not reached it or is past it."""
+async def _hashes_at(nodes: Sequence[Node], index: int) -> list[str | AdminError | None]:
+    """The answer of each node; see `HashRequest.run`."""
+    requests, is_futile = [HashRequest(node, index) for node in nodes], asyncio.Event()
+    runs = {request: asyncio.create_task(request.run(is_futile)) for request in requests}
+    tasks = [*runs.values(), asyncio.create_task(_show_progress(runs))]
     try:
-        connection, _ = visit(node, HASH_TIMEOUT_S)
-    except AdminError as problem:
-        return problem
-    try:
-        # Use the same connection: a name may stand for several nodes, and a new connection may reach another one.
-        connection.request("GET", f"/state-hash?at={index}")
-        response = connection.getresponse()
-        body = response.read()
-        if response.status == _MOVED_ON:
-            return None
-        if response.status == _FAILED:
-            text = f"{node.endpoint} cannot compute its hash: {body.decode(errors='replace').strip()}"
-            raise KvorumError(text)
-        answer = json.loads(body)
-        return str(answer["hash"]) if answer["applied_index"] == index else None
-    except (OSError, HTTPException, ValueError, KeyError, TypeError) as problem:
-        return AdminError(f"it did not return its hash: {str(problem) or type(problem).__name__}")
+        return await asyncio.gather(*runs.values())
     finally:
-        connection.close()
+        for task in tasks:
+            task.cancel()
+        await asyncio.wait(tasks)
+
+
+async def _show_progress(runs: Mapping[HashRequest, asyncio.Task[Any]]) -> None:
+    """From the first report until it is cancelled, show how far the slowest node is."""
+
+    def reports() -> list[dict[str, int]]:
+        latest = (request.progress for request, run in runs.items() if not run.done())
+        return [report for report in latest if report.get("total_bytes")]
+
+    while not (first := reports()):  # noqa: ASYNC110 - threads bring the reports
+        await asyncio.sleep(DRAW_S)
+    total, shown = first[0]["total_bytes"], 0
+    with progress("hashing", total) as advance:
+        while True:
+            done = min((total * report["bytes"] // report["total_bytes"] for report in reports()), default=shown)
+            advance(done - shown)
+            shown = done
+            await asyncio.sleep(DRAW_S)
 
 
 async def compare(nodes: Sequence[Node]) -> Verdict:
@@ -99,9 +102,10 @@ async def compare(nodes: Sequence[Node]) -> Verdict:
     """
     loop = asyncio.get_running_loop()
     last: tuple[float, int] | None = None
-    not_asked: dict[str, str] = {}
+    not_asked: dict[str, AdminError] = {}
     for _ in range(ROUNDS_MAX):
-        pages = await _of_each(nodes, not_asked, _read_page)
+        answers = await asyncio.gather(*(asyncio.to_thread(_read_page, node) for node in nodes))
+        nodes, pages = _sort_out(nodes, answers, not_asked)
         must_be_one_cluster(pages)
         if damage := damage_lines(pages):
             raise KvorumError("\n".join(damage))
@@ -111,7 +115,7 @@ async def compare(nodes: Sequence[Node]) -> Verdict:
         if seen is not None and applied > seen[1]:
             # Writes go on, so the nodes will be past the current index when they are asked: choose a later one.
             applied += int((applied - seen[1]) / (now - seen[0]) * LEAD_S) + 1
-        hashes = await _of_each(nodes, not_asked, partial(_hash_at, index=applied))
+        nodes, hashes = _sort_out(nodes, await _hashes_at(nodes, applied), not_asked)
         states = {endpoint: state_hash for endpoint, state_hash in hashes.items() if state_hash is not None}
         if len(states) == len(hashes):
             return Verdict(applied, states, not_asked)
@@ -122,23 +126,27 @@ async def compare(nodes: Sequence[Node]) -> Verdict:
     raise KvorumError(text)
 
 
-async def _of_each(
-    nodes: Sequence[Node], not_asked: dict[str, str], ask: Callable[[Node], T | AdminError]
-) -> dict[str, T]:
-    """Ask all nodes at the same time. One that fails is added to ``not_asked``, and not asked again."""
-    asked = [node for node in nodes if node.endpoint not in not_asked]
-    answers = await asyncio.gather(*(asyncio.to_thread(ask, node) for node in asked))
+def _sort_out(
+    nodes: Sequence[Node], answers: Sequence[T | AdminError], not_asked: dict[str, AdminError]
+) -> tuple[list[Node], dict[str, T]]:
+    """The nodes that have answered, and their answers by endpoint. The others are added to ``not_asked``."""
     found: dict[str, T] = {}
-    for node, answer in zip(asked, answers, strict=True):
+    for node, answer in zip(nodes, answers, strict=True):
         if isinstance(answer, AdminError):
-            not_asked[node.endpoint] = str(answer)
+            not_asked[node.endpoint] = answer
         else:
             found[node.endpoint] = answer
     if not found:
         reasons = "; ".join(f"{endpoint}: {why}" for endpoint, why in not_asked.items())
-        text = f"no node can be asked: {reasons}. {_HTTP_HELP}"
+        text = f"no node can be asked: {reasons}"
+        if _may_be_misaddressed(not_asked):
+            text += f". {_HTTP_HELP}"
         raise UnavailableError(text)
-    return found
+    return [node for node in nodes if node.endpoint in found], found
+
+
+def _may_be_misaddressed(not_asked: Mapping[str, AdminError]) -> bool:
+    return not all(isinstance(problem, NoHashError) for problem in not_asked.values())
 
 
 @command("verify", cluster())
@@ -159,7 +167,7 @@ async def verify(target: Target) -> int:
                 "applied_index": verdict.applied_index,
                 "equal": verdict.equal,
                 "hashes": verdict.hashes,
-                "not_asked": verdict.not_asked,
+                "not_asked": {endpoint: str(why) for endpoint, why in verdict.not_asked.items()},
             }
         )
     else:
@@ -175,7 +183,7 @@ def _print(verdict: Verdict) -> None:
         terminal.print(f"{endpoint}  {state_hash}", markup=False)
     for endpoint, why in verdict.not_asked.items():
         terminal.print(f"{endpoint}  could not be asked: {why}", markup=False, soft_wrap=True)
-    if verdict.not_asked:
+    if _may_be_misaddressed(verdict.not_asked):
         terminal.print(_HTTP_HELP, markup=False, soft_wrap=True)
     judgement = {
         True: "[green]equal[/green]",

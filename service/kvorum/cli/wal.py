@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import asdict
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -12,12 +12,14 @@ from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.members import ANSWER_MARGIN_S
-from kvorum.cli.output import console, fail, print_json, usage_error
+from kvorum.cli.output import console, fail, note, print_json, usage_error
 from kvorum.cli.target import OUTPUT, Target, cluster, target_from, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.storage.layout import LOG
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvorum.storage.wal.inspect import LogDescription, SegmentDescription
 
 
@@ -86,11 +88,18 @@ def compact_wal(target: Target) -> int:
     return ExitCode.FAILED if refusals else ExitCode.DONE
 
 
-@command("reclaim", cluster(timeout_option(600.0, "Seconds to wait for each node.")))
+_RECLAIM_TIMEOUT = timeout_option(
+    600.0, "Seconds to wait for each node. Without this option, only time in which the node does not advance counts."
+)
+
+
+@command("reclaim", cluster(_RECLAIM_TIMEOUT))
 def reclaim(target: Target) -> int:
     """On the given nodes, free the disk space of expired history now. Nodes also do this automatically."""
     text = "the store has {:,} bytes; it keeps what was deleted within the retention"
-    refusals, all_refused = _ask_each(target, "/admin/reclaim", "bytes", text)
+    refusals, all_refused = _ask_each(
+        target, "/admin/reclaim", "bytes", text, while_advancing=not target.is_timeout_given
+    )
     if not NO_CLUSTER.issuperset(refusals):
         return ExitCode.FAILED
     if "TIMEOUT" in refusals:
@@ -98,14 +107,14 @@ def reclaim(target: Target) -> int:
     return ExitCode.NO_CLUSTER if all_refused else ExitCode.INCOMPLETE if refusals else ExitCode.DONE
 
 
-def _ask_each(target: Target, path: str, field: str, text: str) -> tuple[list[str], bool]:
+def _ask_each(target: Target, path: str, field: str, text: str, **arguments: object) -> tuple[list[str], bool]:
     """Post to each node, and print one number of its answer; returns the codes of refusals, and whether all refused."""
     answers: dict[str, object] = {}
     refusals: list[str] = []
     for http in http_endpoints(target.endpoints, target.http_endpoints):
         try:
             client = target.admin(target.timeout + ANSWER_MARGIN_S, [http])
-            answers[http] = client.post(path, {"timeout_s": target.timeout})[field]
+            answers[http] = client.post_long(path, {"timeout_s": target.timeout, **arguments}, _announcer(http))[field]
         except AdminError as problem:
             refusals.append(problem.code)
             answers[http] = str(problem)
@@ -115,6 +124,19 @@ def _ask_each(target: Target, path: str, field: str, text: str) -> tuple[list[st
         for http, answer in answers.items():
             print(f"{http}: {text.format(answer) if isinstance(answer, int) else answer}")
     return refusals, len(refusals) == len(answers)
+
+
+def _announcer(http: str) -> Callable[[dict[str, Any]], None]:
+    """Takes a node's reports, and says each thing once that the node waits for."""
+    said: set[str] = set()
+
+    def announce(progress: dict[str, Any]) -> None:
+        obstacle = progress.get("waits_for")
+        if obstacle and obstacle not in said:
+            said.add(obstacle)
+            note(f"{http} waits for {obstacle}")
+
+    return announce
 
 
 def _plain(value: object) -> object:

@@ -69,11 +69,14 @@ class EngineStatistics:
 
     keys: int = 0
     bytes_on_disk: int = 0
+    """Of the files in use, without `held_bytes`."""
     cache_hit_rate_percent: int = 0
     compaction_pending_bytes: int = 0
     flushed_bytes: int = 0
     compacted_bytes: int = 0
     """Written to disk by flushes, and by compactions, since the store was opened."""
+    held_bytes: int = 0
+    """Of files that a compaction has replaced. They stay on the disk until the views from before are dropped."""
 
 
 class EngineFiles(NamedTuple):

@@ -6,13 +6,16 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import StorageFailedError
+from kvorum.statemachine.upkeep.hashing import hash_state
+from kvorum.storage.rocksdb import IteratorView
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
 
     from kvorum.consensus.base.applier import Applier
     from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.core.ids import Index
+    from kvorum.core.ports import View
     from kvorum.statemachine.executor import KvStoreExecutor
 
 WAIT_S: Final = 5.0
@@ -39,6 +42,7 @@ class StateHasher:
         scheduler: Scheduler,
         fail: Callable[[BaseException], None],
         report: Callable[[BaseException], object] = lambda _: None,
+        table_ends: Callable[[], list[tuple[bytes, int]]] = list,
     ) -> None:
         """``report`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
         self._report = report
@@ -48,6 +52,24 @@ class StateHasher:
         self._scheduler = scheduler
         self._busy = asyncio.Lock()
         self._asked = 0
+        self._table_ends = table_ends
+        self._tables: list[tuple[bytes, int]] = []
+        """The last key and the size of each table that the latest hash reads."""
+        self._position = b""
+        self.slices_total = 0
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether a hash is under way."""
+        return self._busy.locked()
+
+    def progress(self) -> dict[str, int]:
+        """How far the hash under way is. The bytes are those of whole tables, but ``slices`` shows every advance."""
+        return {
+            "slices": self.slices_total,
+            "bytes": sum(size for last_key, size in self._tables if last_key <= self._position),
+            "total_bytes": sum(size for _, size in self._tables),
+        }
 
     async def at(self, wanted: Index | None) -> tuple[Index, str] | None:
         """
@@ -74,24 +96,29 @@ class StateHasher:
             self._asked -= 1
 
     async def _hash(self, wanted: Index | None) -> tuple[Index, str] | None:
+        self._tables, self._position = [], b""
         # Only now: a view keeps the store from dropping what was overwritten since, and a hash may take minutes.
-        steps = self._executor.state_hash() if wanted is None else await self._view_at(wanted)
-        if steps is None:
+        view = self._executor.view() if wanted is None else await self._view_at(wanted)
+        if view is None:
             return None
+        self._tables = self._table_ends()
+        steps = hash_state(view)
         while (found := await self._scheduler.next_of(steps, None)) is None:
-            pass
+            self.slices_total += 1
+            if isinstance(view, IteratorView):
+                self._position = view.position()
         return found
 
-    async def _view_at(self, wanted: Index) -> Iterator[tuple[Index, str] | None] | None:
+    async def _view_at(self, wanted: Index) -> View | None:
         if self._executor.applied_index == wanted:
-            return self._executor.state_hash()
+            return self._executor.view()
         if self._executor.applied_index > wanted:
             return None
-        reached: asyncio.Future[Iterator[tuple[Index, str] | None]] = asyncio.get_running_loop().create_future()
+        reached: asyncio.Future[View] = asyncio.get_running_loop().create_future()
 
         def take() -> None:
             if not reached.done():
-                reached.set_result(self._executor.state_hash())
+                reached.set_result(self._executor.view())
 
         self._applier.stop_at(wanted, take)
         try:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 import structlog
 
 from kvorum.core.errors import ErrorCode, Refusal, RemoteError
+from kvorum.observe.long_answers import answer_long
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Mapping
@@ -99,6 +100,10 @@ class AdminOperations(Protocol):
         """Carry out one of `ACTIONS`; returns the outcome, or why it was refused."""
         ...
 
+    def reclaim_progress(self) -> Mapping[str, object]:
+        """How a reclaim under way stands, as JSON values."""
+        ...
+
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         """
         A snapshot of the state applied here, in chunks; iterating raises RemoteError if it cannot be made now.
@@ -142,7 +147,7 @@ class AdminRoutes:
         forbidden = await self._forbidden(request, stale=True)
         return _refused(forbidden) if forbidden is not None else _answered(self._operations.accounts())
 
-    async def _answer_action(self, request: web.Request) -> web.Response:
+    async def _answer_action(self, request: web.Request) -> web.StreamResponse:
         action = ACTIONS[request.path]
         forbidden = await self._forbidden(request, stale=action in {"log-compact", "reclaim"})
         if forbidden is not None:
@@ -150,8 +155,18 @@ class AdminRoutes:
         arguments = await _arguments(request)
         if isinstance(arguments, Refusal):
             return _refused(arguments)
+        work = self._perform(request, action, arguments)
+        if action == "reclaim":
+            return await answer_long(request, work, self._operations.reclaim_progress)
+        return await work
+
+    async def _perform(self, request: web.Request, action: str, arguments: Mapping[str, Any]) -> web.Response:
         user = self._callers.name_of(request)  # the action may remove it
-        outcome = await self._operations.perform(action, arguments)
+        try:
+            outcome = await self._operations.perform(action, arguments)
+        except asyncio.CancelledError:
+            _note(request, user, action, Refusal(ErrorCode.TIMEOUT, "nobody waits for the outcome"), arguments)
+            raise
         if action != "archive-report" or isinstance(outcome, Refusal):  # that comes every few seconds
             _note(request, user, action, outcome, arguments)
         return _answered(outcome)

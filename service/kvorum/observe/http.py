@@ -25,6 +25,7 @@ from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.observe.admin import AdminRoutes
 from kvorum.observe.callers import Callers
 from kvorum.observe.crowding import least_needed, noting
+from kvorum.observe.long_answers import answer_long
 from kvorum.observe.metrics import CONTENT_TYPE
 
 if TYPE_CHECKING:
@@ -79,6 +80,7 @@ class ObserveServer:
         status: Callable[[], Mapping[str, Any]],
         started: Callable[[], bool] = lambda: True,
         state_hash: Callable[[int | None], Awaitable[tuple[int, str] | None]] | None = None,
+        hash_progress: Callable[[], Mapping[str, object]] = dict,
         admin: AdminOperations | None = None,
         callers: Callers | None = None,
         connections_max: int = 256,
@@ -98,6 +100,7 @@ class ObserveServer:
             started: False answers 503 on ``/startupz``.
             state_hash: Takes an applied index (None: the current one); returns it with the hash of the state, or None
                 if the node is not there.
+            hash_progress: How far the hash under way is, as JSON values.
             admin: Carries out requests of operators; None: their paths do not exist.
             callers: Who may do more than list the members; None: only the machine itself.
             connections_max: With more, a new connection replaces another one (`crowding`).
@@ -114,6 +117,7 @@ class ObserveServer:
         self._status = status
         self._started = started
         self._state_hash = state_hash
+        self._hash_progress = hash_progress
         self._admin = None if admin is None else AdminRoutes(admin, callers or Callers())
         self._connections_max = connections_max
         self._busy: set[web.RequestHandler] = set()
@@ -237,7 +241,10 @@ class ObserveServer:
         body = json.dumps(self._status(), default=str, indent=2) + "\n"
         return _response(body.encode(), 200, "application/json; charset=utf-8")
 
-    async def _answer_state_hash(self, request: web.Request) -> web.Response:
+    async def _answer_state_hash(self, request: web.Request) -> web.StreamResponse:
+        return await answer_long(request, self._hash(request), self._hash_progress)
+
+    async def _hash(self, request: web.Request) -> web.Response:
         assert self._state_hash is not None
         asked = request.query.get("at")
         if asked is not None and not (asked.isascii() and asked.isdigit() and len(asked) <= _INDEX_DIGITS_MAX):

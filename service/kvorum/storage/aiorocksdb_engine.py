@@ -284,6 +284,10 @@ class AiorocksdbEngine:
         """The directory, as it was given to `open`."""
         return self._path
 
+    def table_ends(self) -> list[tuple[bytes, int]]:
+        """The last key and the size of each table in use."""
+        return list(_Tables(self._database.native).file_ends())
+
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""
         database = self._database  # Safety: keeps RocksDB open while another thread closes the engine

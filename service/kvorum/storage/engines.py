@@ -36,6 +36,10 @@ class Engine(StorageEngine, Protocol):
         """The directory, as it was given to `open`."""
         ...
 
+    def table_ends(self) -> list[tuple[bytes, int]]:
+        """The last key and the size of each table in use."""
+        ...
+
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""
         ...

@@ -249,9 +249,11 @@ def statistics(figure: Callable[[str], int | None], counters: str) -> EngineStat
     """Figures for status and metrics, out of RocksDB's numeric properties and the text of its counters."""
     counted = dict(_COUNTERS.findall(counters))
     hits, misses, flushed, compacted = (int(counted.get(name, 0)) for name in _COUNTED)
+    live_bytes = figure(LIVE_BYTES) or 0
     return EngineStatistics(
         keys=figure("rocksdb.estimate-num-keys") or 0,
-        bytes_on_disk=figure(FILE_BYTES) or 0,
+        bytes_on_disk=live_bytes,
+        held_bytes=max(0, (figure(FILE_BYTES) or 0) - live_bytes),
         cache_hit_rate_percent=100 * hits // (hits + misses) if hits + misses else 0,
         compaction_pending_bytes=figure("rocksdb.estimate-pending-compaction-bytes") or 0,
         flushed_bytes=flushed,
@@ -262,7 +264,7 @@ def statistics(figure: Callable[[str], int | None], counters: str) -> EngineStat
 def row_bytes(figure: Callable[[str], int | None], text: Callable[[str], str | None]) -> int:
     """Bytes of all rows before compression, out of RocksDB's properties."""
     in_files = sum(map(int, _RAW_SIZES.findall(text("rocksdb.aggregated-table-properties") or "")))
-    return (in_files or figure(FILE_BYTES) or 0) + (figure("rocksdb.cur-size-all-mem-tables") or 0)
+    return (in_files or figure(LIVE_BYTES) or 0) + (figure("rocksdb.cur-size-all-mem-tables") or 0)
 
 
 def unmerged_bytes(text: Callable[[str], str | None]) -> int:
@@ -349,6 +351,10 @@ class IteratorView:
         self._cursor = cursor
         self._path = path
         self._user: object = None
+
+    def position(self) -> bytes:
+        """The key at which the latest read has stopped; empty if there is none."""
+        return self._cursor.key() if self._cursor.valid() else b""
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""

@@ -179,7 +179,8 @@ class RocksdictEngine:
         self._cache, self._cache_bytes = cache, tuning.block_cache_size_mb * MEBIBYTE
         self._path = path
         self._write = database.write
-        self._compactor = Compactor(path, _Tables(database, paused=paused), tuning)
+        self._tables = _Tables(database, paused=paused)
+        self._compactor = Compactor(path, self._tables, tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]
@@ -331,6 +332,10 @@ class RocksdictEngine:
     def path(self) -> Path:
         """The directory, as it was given to `open`."""
         return self._path
+
+    def table_ends(self) -> list[tuple[bytes, int]]:
+        """The last key and the size of each table in use."""
+        return self._tables.file_ends()
 
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""

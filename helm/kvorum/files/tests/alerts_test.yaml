@@ -812,7 +812,7 @@ tests:
               description: "3% of the volume of k-0 in db/worse are free."
               runbook_url: docs/operations/runbooks.md#kvorumvolumelow
 
-  # KvorumStoreFilling: 41 % of the quota; 45 % of what a volume can take; exactly 40 %; a large volume.
+  # KvorumStoreFilling: 41 % of the quota; 45 % of what a volume can take; exactly 40 %; a large volume; held files.
   - interval: 1m
     input_series:
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="bad", pod="k-0"}', values: 41x60}
@@ -827,6 +827,9 @@ tests:
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="large", pod="k-0"}', values: 31500000000x60}
       - {series: 'kvorum_backend_quota_bytes{namespace="db", job="large", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_volume_free_bytes{namespace="db", job="large", pod="k-0"}', values: 68500000000x60}
+      - {series: 'kvorum_backend_size_bytes{namespace="db", job="held", pod="k-0"}', values: 250x60}
+      - {series: 'kvorum_backend_held_bytes{namespace="db", job="held", pod="k-0"}', values: 250x60}
+      - {series: 'kvorum_volume_free_bytes{namespace="db", job="held", pod="k-0"}', values: 500x60}
     alert_rule_test:
       - eval_time: 30s
         alertname: KvorumStoreFilling

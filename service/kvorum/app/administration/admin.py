@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from kvorum.app.administration.access import AccessAdministration
     from kvorum.app.administration.log_feed import LogFeed
+    from kvorum.app.administration.reclaim import Reclaimer
     from kvorum.cluster.changes import Outcome
     from kvorum.cluster.cluster import Cluster
     from kvorum.config.settings import Settings
@@ -81,6 +82,7 @@ class Administration:
         wanted: Callable[[NodeId], bool] = lambda _: False,
         algorithm: str = DEFAULT,
         feed: LogFeed | None = None,
+        reclaimer: Reclaimer | None = None,
     ) -> None:
         """
         Store what the requests need.
@@ -92,8 +94,10 @@ class Administration:
             wanted: Whether the StatefulSet wants a node, and would add it again right after its removal.
             algorithm: The cluster's consensus algorithm, which may limit what can be changed.
             feed: Reads the log for an archiver.
+            reclaimer: Frees the space of expired history.
         """
         self._feed = feed
+        self._reclaimer = reclaimer
         self._cluster = cluster
         self._consensus = consensus
         self._access = access
@@ -175,7 +179,8 @@ class Administration:
         if refusal is not None:
             return refusal
         if action == "reclaim":
-            return await self._reclaim(timeout_s)
+            assert self._reclaimer is not None
+            return await self._reclaimer.reclaim(timeout_s, while_advancing=arguments.get("while_advancing") is True)
         if action in ACTIONS:
             return await self._access.perform(action, arguments, timeout_s)
         if action in _REPORTS:
@@ -228,19 +233,10 @@ class Administration:
         before, after = self._consensus.compact_log()
         return {"base_index_before": before, "base_index": after}
 
-    async def _reclaim(self, timeout_s: float) -> dict[str, Any] | Refusal:
-        """Sweep and compact this node's store, and wait for the end of that."""
-        consensus, upkeep = self._consensus, self._consensus.upkeep
-        before, end = upkeep.files().bytes, consensus.clock() + timeout_s
-        consensus.reclaim()
-        while upkeep.is_reclaiming:
-            if self._standing.damage.may_be_in_table:
-                return Refusal(ErrorCode.UNAVAILABLE, "the data of this node is damaged; kvorum status says what to do")
-            if consensus.clock() >= end:
-                text = "waits for free space on the disk" if upkeep.files().lacks_space else "goes on by itself"
-                return Refusal(ErrorCode.TIMEOUT, f"the compaction has not ended within {timeout_s:g} s; it {text}")
-            await asyncio.sleep(POLL_S)
-        return {"bytes_before": before, "bytes": upkeep.files().bytes}
+    def reclaim_progress(self) -> dict[str, object]:
+        """See `observe.admin.AdminOperations.reclaim_progress`."""
+        assert self._reclaimer is not None
+        return {"waits_for": self._reclaimer.waits_for()}
 
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""

@@ -247,11 +247,11 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
 
     def proceed(self) -> None:
         """See `consensus.loop.scheduler.Job`."""
+        # A step refers to this call: kept, it would leave megabytes and a view to the garbage collector.
+        step, self.step = self.step, _nothing
         if self.reply is not None:
             self._give_back()
             return  # it was ended meanwhile, because the client's rights have changed
-        # A step refers to this call: kept, it would leave megabytes to the garbage collector.
-        step, self.step = self.step, _nothing
         try:
             step()
         except Exception as problem:  # noqa: BLE001 - as in `begin`

@@ -14,9 +14,9 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
-
     import pytest
+
+    from kvorum.core.ports import View
 
 
 async def test_hashes_of_states_that_never_come_are_few_and_leave_nothing_behind(
@@ -42,9 +42,9 @@ async def test_hash_that_waits_for_its_turn_holds_no_view_of_the_store() -> None
     views = []
 
     class Watched(KvStoreExecutor):
-        def state_hash(self) -> Iterator[tuple[int, str] | None]:
+        def view(self) -> View:
             views.append(len(views))
-            return super().state_hash()
+            return super().view()
 
     loop, executor = asyncio.get_running_loop(), Watched(MemoryEngine())
     applier = Applier(executor, loop, time.monotonic, on_applied=lambda *_: None, flush=lambda _: None)

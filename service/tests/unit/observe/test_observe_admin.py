@@ -46,6 +46,9 @@ class Operations:
         self.on_asked()
         return self.answer
 
+    def reclaim_progress(self) -> dict[str, object]:
+        return {}
+
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         self.stale.append(stale)
         return Refusal(ErrorCode.UNAVAILABLE, "no majority") if self.cut_off and not stale else self.make_chunks()

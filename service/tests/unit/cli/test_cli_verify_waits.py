@@ -1,0 +1,94 @@
+"""`kvorum verify` waits while a node advances. In these tests, each sign of the node takes ten virtual seconds."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import count
+
+import pytest
+
+from kvorum.cli import hash_request
+from kvorum.cli.nodes import Node
+from kvorum.cli.verify import compare
+from kvorum.observe import long_answers
+from kvorum.observe.http import ObserveServer
+from kvorum_client import KvorumError, UnavailableError
+
+
+class SlowHash:
+    """A node's HTTP port, whose hash ends when the test says so."""
+
+    def __init__(self) -> None:
+        self.began, self.may_end, self.ended = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self.slices = count()
+        self.now = 0
+        self.server = ObserveServer(
+            ["127.0.0.1"],
+            0,
+            metrics=bytes,
+            live=lambda: True,
+            ready=list,
+            status=lambda: {"node_id": 0, "cluster_id": "c", "applied_index": 7},
+            state_hash=self.hash,
+            hash_progress=lambda: {"slices": next(self.slices), "bytes": 1, "total_bytes": 2},
+        )
+
+    async def hash(self, index):
+        self.began.set()
+        try:
+            await self.may_end.wait()
+        finally:
+            self.ended.set()
+        return index, "abc"
+
+    def verify(self):
+        return asyncio.create_task(compare([Node("a:1", 0, (f"127.0.0.1:{self.server.port}",), KvorumError(""))]))
+
+
+@pytest.fixture
+async def node(monkeypatch):
+    node, note, look = SlowHash(), hash_request.HashRequest._note, hash_request.HashRequest._look_for_life
+
+    def slowly(step):
+        def timed(*arguments):
+            node.now += 10
+            step(*arguments)
+
+        return timed
+
+    monkeypatch.setattr(hash_request.HashRequest, "_note", slowly(note))
+    monkeypatch.setattr(hash_request.HashRequest, "_look_for_life", slowly(look))
+    monkeypatch.setattr(hash_request, "monotonic", lambda: node.now)
+    monkeypatch.setattr(hash_request, "LOOK_S", 0.005)
+    monkeypatch.setattr(long_answers, "LOOK_S", 0.005)
+    monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", 1)
+    await node.server.start()
+    yield node
+    await node.server.stop()
+
+
+@pytest.mark.parametrize("looks_per_line", [1, 10**9], ids=["reporting", "silent-like-0.10.0"])
+async def test_verify_outlasts_its_limit_while_the_node_advances(node, monkeypatch, looks_per_line) -> None:
+    monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", looks_per_line)
+    verifying = node.verify()
+    while node.now < 3 * hash_request.STALL_S and not verifying.done():
+        await asyncio.wait([verifying], timeout=0.005)
+    node.may_end.set()
+    assert (await verifying).hashes == {"a:1": "abc"}
+
+
+async def test_verify_names_a_hash_that_stands_still_and_blames_no_endpoint(node) -> None:
+    node.slices = count(step=0)
+    with pytest.raises(UnavailableError, match="its hash has not advanced for 60 s") as raised:
+        await node.verify()
+    assert "--http-endpoints" not in str(raised.value)
+    await node.ended.wait()
+
+
+async def test_interrupted_verify_ends_the_hash(node, monkeypatch) -> None:
+    monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", 10**9)
+    verifying = node.verify()
+    await node.began.wait()
+    verifying.cancel()
+    await asyncio.wait([verifying])
+    await node.ended.wait()
