@@ -7,7 +7,7 @@ import tempfile
 import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import IO, TYPE_CHECKING, Final, Protocol
 
 from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.chunks import SnapshotFileError
@@ -20,6 +20,9 @@ if TYPE_CHECKING:
 _PART_SUFFIX: Final = ".kvorum.part"
 _ABANDONED_S: Final = 3600.0
 """A part that was not written to for so long is of a save that was killed."""
+
+UNSYNCED_BYTES_MAX: Final = 32 * 1024 * 1024
+"""A file is synced in such steps. The log of a node on the same disk would wait behind one sync of gigabytes."""
 
 
 class PlaceError(SnapshotFileError):
@@ -63,6 +66,17 @@ class Folder(Protocol):
 def name_is_taken(shown: str) -> PlaceError:
     """The error for a name that must not be replaced."""
     return PlaceError(f"{shown} exists; give another name, or --force to replace it")
+
+
+def _write_durably(file: IO[bytes], pieces: Iterable[bytes]) -> None:
+    unsynced_bytes = 0
+    for piece in pieces:
+        unsynced_bytes += file.write(piece)
+        if unsynced_bytes >= UNSYNCED_BYTES_MAX:
+            os.fsync(file.fileno())
+            unsynced_bytes = 0
+    file.flush()
+    os.fsync(file.fileno())
 
 
 class Directory:
@@ -118,9 +132,7 @@ class Directory:
             descriptor, part = tempfile.mkstemp(_PART_SUFFIX, ".", path.parent)
             try:
                 with os.fdopen(descriptor, "wb") as file:
-                    file.writelines(pieces)
-                    file.flush()
-                    os.fsync(descriptor)
+                    _write_durably(file, pieces)
                 if replace or not self._linked(part, name):
                     Path(part).replace(path)
             finally:

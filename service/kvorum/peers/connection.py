@@ -365,9 +365,14 @@ class AcceptedConnection(FramedConnection):
             return
         assert self.transport is not None
         self.transport.writelines((frame_header(kind, (payload,)), payload))
-        if not self._room.is_set():
-            async with asyncio.timeout(STREAM_STALL_S):
-                await self._room.wait()
+        while not self._room.is_set():
+            unsent_bytes = self.transport.get_write_buffer_size()
+            try:
+                async with asyncio.timeout(STREAM_STALL_S):
+                    await self._room.wait()
+            except TimeoutError:
+                if not self._room.is_set() and self.transport.get_write_buffer_size() >= unsent_bytes:
+                    raise
 
     def tick(self) -> None:
         """Drop a caller that has sent nothing for `QUIET_TICKS_MAX` ticks."""

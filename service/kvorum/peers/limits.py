@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvorum.core.limits import KEY_BYTES_CEILING
+
 CONNECT_TIMEOUT_S: Final = 3.0
 """For name resolution and TCP connect: enough for one lost SYN, which is repeated after 1 s."""
 
@@ -71,11 +73,11 @@ STOP_FLUSH_S: Final = 0.5
 STREAMS_MAX: Final = 4
 """Streams that this node serves at once. More would not be faster, because they share the reads of the store."""
 
-STREAM_REQUEST_BYTES_MAX: Final = 64 * 1024
-"""A request names a snapshot and a position in it, which is at most one key."""
+STREAM_REQUEST_BYTES_MAX: Final = 2 * KEY_BYTES_CEILING + 1024
+"""A request names a snapshot and a position in it, which is at most one key, in hexadecimal."""
 
 STREAM_IDLE_S: Final = 15.0
-"""How long to wait for the next item; a healthy node produces one within milliseconds."""
+"""How long to wait for the next bytes; a healthy node produces an item within milliseconds."""
 
 STREAM_STALL_S: Final = 60.0
 """A peer that reads nothing for this long is cut off; a store that stalls during an install recovers sooner."""

@@ -128,8 +128,7 @@ class StreamReader:
             assert self._writer is not None
             self._writer.write(frame_header(FrameKind.STREAM_REQUEST, (request,)) + request)
             while True:
-                async with asyncio.timeout(STREAM_IDLE_S):
-                    kind, payload = await _read_frame(reader)
+                kind, payload = await _read_frame(reader)
                 if kind == FrameKind.STREAM_END:
                     break
                 if kind != FrameKind.STREAM_ITEM:
@@ -193,12 +192,25 @@ async def _read_handshake(reader: asyncio.StreamReader) -> Handshake:
     return taken[0]
 
 
+async def _read_patiently(reader: asyncio.StreamReader, size: int) -> bytes:
+    """So many bytes, however slow the link is. Only silence raises TimeoutError."""
+    parts: list[bytes] = []
+    while size:
+        async with asyncio.timeout(STREAM_IDLE_S):
+            part = await reader.read(size)
+        if not part:
+            raise EOFError
+        parts.append(part)
+        size -= len(part)
+    return b"".join(parts)
+
+
 async def _read_frame(reader: asyncio.StreamReader) -> tuple[int, bytes]:
-    length, kind, flags, crc = FRAME_HEADER.unpack(await reader.readexactly(FRAME_HEADER_BYTES))
+    length, kind, flags, crc = FRAME_HEADER.unpack(await _read_patiently(reader, FRAME_HEADER_BYTES))
     if length > PEER_FRAME_BYTES_MAX or flags:
         msg = f"frame of kind {kind}, flags {flags}, {length} bytes in a stream"
         raise RemoteError(msg)
-    payload = await reader.readexactly(length)
+    payload = await _read_patiently(reader, length)
     if zlib.crc32(payload, kind) != crc:
         msg = f"item of {length} bytes damaged on the way (CRC does not match)"
         raise RemoteError(msg)

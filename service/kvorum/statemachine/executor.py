@@ -19,7 +19,7 @@ from kvorum.core.steps import finished
 from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
 from kvorum.statemachine.expiry import overdue
 from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
-from kvorum.statemachine.reads.clears import Clears, PastView, value_before
+from kvorum.statemachine.reads.clears import Clears, PastRange, value_before
 from kvorum.statemachine.reads.feed import ChangeFeed
 from kvorum.statemachine.reads.gaps import Gaps
 from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult, bounds, emptied, scan_range, value_at, value_now
@@ -457,11 +457,10 @@ class KvStoreExecutor:
         at, backlog = now if version is None else version, self.lifetimes.backlog
         rows: Iterator[tuple[bytes, bytes] | None]
         if version is not None and clears and clears[-1].version > version:
-            past = PastView(view, clears, version)
-            rows = past.iterate(begin, end, reverse=query.reverse)
+            rows = PastRange(view, clears, version).rows(begin, end, reverse=query.reverse)
             if backlog.since <= at < backlog.until:
                 rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at, past=True)
-            return scan_range(past, query, rows, None)
+            return scan_range(view, query, rows, None)
         rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
         if backlog.since <= at < backlog.until:
             rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at)

@@ -116,7 +116,7 @@ def without_overdue(
     *,
     past: bool = False,
 ) -> Iterator[tuple[bytes, bytes] | None]:
-    """The rows of a range, with a tombstone for each key that `hides`. ``past``: they come from a `PastView`."""
+    """The rows of a range, with a tombstone for each key that `hides`. ``past``: they come from a `PastRange`."""
     for found in rows:
         if found is None or (past and found[1][0] == FLAG_TOMBSTONE):
             yield found

@@ -19,6 +19,8 @@ from kvorum.statemachine.rows.layout import (
     HISTORY,
     HISTORY_KEY_OFFSET,
     HISTORY_SUFFIX_BYTES,
+    IN_HISTORY,
+    INLINE_VALUE_BYTES_MAX,
     KIND_SET,
     META,
     ROW_HEAD_BYTES,
@@ -48,6 +50,15 @@ Part of the format, as the next one is: every replica must refuse alike.
 
 CLEARS_BYTES_MAX: Final = 8 * 1024 * 1024
 """Bytes of their bounds together."""
+
+CLEARS_PER_ROW: Final = 16
+"""Looking through so many clears takes as long as reading a small row."""
+
+SLICE_BYTES: Final = 1024 * 1024
+"""Bytes that a reader of a cleared range reads between two pauses."""
+
+SEEK_BYTES: Final = SLICE_BYTES // 8
+"""What a seek counts for. Beside large values it takes milliseconds, however little it finds."""
 
 CLEAR_PREFIX: Final = META + b"clear\x00"
 CLEAR_PREFIX_END: Final = META + b"clear\x01"
@@ -170,9 +181,9 @@ def history_stretch(length: int, begin: bytes, end: bytes) -> tuple[bytes, bytes
     return low, prefix + last if len(last) <= length else prefix + last[:length] + b"\xff"
 
 
-class PastView:
+class PastRange:
     """
-    A range as it was at a version, for readers from before it was cleared; it looks like `current` at that version.
+    A range as it was at a version, for readers from before it was cleared; its rows look like those of `current`.
 
     The keys come out of `history`, where they are in order only among those of one length: so one run for each length
     is merged with the others. That takes some ten microseconds a key.
@@ -182,37 +193,47 @@ class PastView:
         self._view = view
         self._clears = clears
         self._version = version
+        self._read_bytes = 0
+        """Since the last pause."""
 
-    def get(self, key: bytes) -> bytes | None:
-        """Every row holds its value, so nobody asks for another one."""
-        raise AssertionError(key)
-
-    def multi_get(self, keys: Sequence[bytes]) -> list[bytes | None]:
-        """As `get`."""
-        raise AssertionError(keys)
-
-    def iterate(self, begin: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Keys and rows in order; also rows without a value, at any place, so that the reader can pause."""
+    def rows(self, begin: bytes, end: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes] | None]:
+        """Keys and rows in order, also of keys without a value; None where the reader should pause."""
         runs: list[Iterator[tuple[bytes, bytes]]] = []
         for length in key_lengths(self._view, begin[1:CURRENT_KEY_OFFSET]):
             run = self._run(*history_stretch(length, begin, end), reverse=reverse)
             if (first := next(run, None)) is not None:
                 runs.append(chain((first,), run))
-            yield begin, _NOTHING
-        yield from heapq.merge(*runs, reverse=reverse)
+            yield None
+        for pair in heapq.merge(*runs, reverse=reverse):
+            yield pair
+            if self._read_bytes >= SLICE_BYTES:
+                self._read_bytes = 0
+                yield None
 
     def _run(self, low: bytes, high: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
-        """Keys of one length with their rows."""
-        view = self._view
-        while (found := next(iter(view.iterate(low, high, reverse=reverse)), None)) is not None:
-            prefix = found[0][:-HISTORY_SUFFIX_BYTES]
-            key = current_key_of_history(found[0])
-            value = value_before(view, key, self._version, self._clears)
-            yield key, _NOTHING if value is None else _VALUE + value
+        """Keys of one length with their rows. There may be thousands of runs, so a waiting one holds no large value."""
+        while found := self._first(low, high, reverse=reverse)[0]:
+            prefix = found[:-HISTORY_SUFFIX_BYTES]
+            key = current_key_of_history(found)
+            yield key, self._row(key, prefix)
             if reverse:
                 high = prefix
             else:
                 low = prefix + b"\xff"
+
+    def _row(self, key: bytes, prefix: bytes) -> bytes:
+        """The row that a key had in `current`; ``prefix`` begins its rows in `history`."""
+        newest, value = self._first(prefix, prefix + pack_u64(self._version + 1), reverse=True)
+        written = history_version(newest)
+        if newest[-1:] != KIND_SET or hides(self._clears, key, written, self._version):
+            return _NOTHING
+        return _VALUE + value if len(value) <= INLINE_VALUE_BYTES_MAX else IN_HISTORY + pack_u64(written)[1:]
+
+    def _first(self, low: bytes, high: bytes, *, reverse: bool) -> tuple[bytes, bytes]:
+        """The first row between two keys; key and value are empty if there is none."""
+        key, value = next(iter(self._view.iterate(low, high, reverse=reverse)), (b"", b""))
+        self._read_bytes += SEEK_BYTES + len(key) + len(value)
+        return key, value
 
 
 def value_before(view: View, current_key: bytes, version: Index, clears: Collection[Clear]) -> bytes | None:

@@ -38,8 +38,8 @@ if TYPE_CHECKING:
 SLICE_ROWS: Final = 128
 """Rows looked at between two yields: a fifth of a millisecond."""
 
-PAST_ROWS: Final = 4
-"""Rows that a value counts for which is looked up in the past."""
+PAST_ROWS: Final = 32
+"""Rows that a look-up in the past counts for. Beside large values it takes milliseconds, however little it finds."""
 
 BYTES_PER_ROW: Final = 8192
 """Bytes of a value that take as long as another row."""

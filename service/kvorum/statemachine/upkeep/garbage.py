@@ -40,7 +40,7 @@ SLICE_RECORDS: Final = 400
 """Change records, or rows of a cleared range, in one slice: about a millisecond."""
 
 SLICE_BYTES: Final = 2 * 1024 * 1024
-"""The same in bytes of values."""
+"""The same in bytes of the rows that are read."""
 
 PROBES: Final = 8
 PROBES_LATER: Final = 2
@@ -68,6 +68,8 @@ class Garbage:
         self._clears = clears
         self._position = changes_key(swept_to + 1)
         self._offset = 0.0
+        self._read_bytes = 0
+        """In the slice under way."""
         self._steps: Iterator[None] | None = None
         self._cleared_to: Index = 0
         self._counted_to = swept_to
@@ -85,6 +87,7 @@ class Garbage:
             if low_watermark <= self._counted_to:
                 return False
             self._steps = self._count_to(low_watermark)
+        self._read_bytes = 0
         if next(self._steps, True):
             self._steps = None
         return True
@@ -98,15 +101,17 @@ class Garbage:
             sets, deletes = changes
             self.records += len(sets) + len(deletes)
             self._offset = (self._offset + _GOLDEN_RATIO) % 1
-            self._sample(sets, PROBES if self.records < MANY_RECORDS else PROBES_LATER)
-            self._sample(deletes, DELETE_PROBES)
+            yield from self._sample(sets, PROBES if self.records < MANY_RECORDS else PROBES_LATER)
+            yield from self._sample(deletes, DELETE_PROBES)
             self._save()
             yield None
         self._counted_to = low_watermark
 
-    def _sample(self, changes: _Changes, probes_max: int) -> None:
+    def _sample(self, changes: _Changes, probes_max: int) -> Iterator[None]:
         probes = min(probes_max, len(changes))
         for probe in range(probes):
+            if self._read_bytes >= SLICE_BYTES:
+                yield None
             weight = len(changes) / probes
             self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))
 
@@ -123,10 +128,11 @@ class Garbage:
         for key, row in self._store.iterate(self._position, changes_key(low_watermark + 1)):
             self._position = key + b"\0"
             self.bytes += len(key) + len(row)
+            self._read_bytes += len(row)
             versions, keys, ends = read_changes(row)
             for version, written, begin in zip(versions, keys, (0, *ends), strict=False):
                 (sets if row[begin + CHANGE_FAMILY_OFFSET - 1] == KIND_SET[0] else deletes).append((version, written))
-            if len(sets) + len(deletes) >= SLICE_RECORDS:
+            if len(sets) + len(deletes) >= SLICE_RECORDS or self._read_bytes >= SLICE_BYTES:
                 break
         return sets, deletes
 
@@ -136,6 +142,7 @@ class Garbage:
         rows = self._store.iterate(prefix, prefix + pack_u64(version + 1), reverse=True)
         size = 0
         for row, value in islice(rows, 2):
+            self._read_bytes += len(row) + len(value)
             if (history_version(row) == version) != (row[-1:] == KIND_SET):
                 size += _stored_bytes(row, value)
         return size
@@ -145,12 +152,15 @@ class Garbage:
         counted_to = max((each.version for each in earlier if each.covers(clear)), default=0)
         for length in key_lengths(self._store, clear.begin[1:CURRENT_KEY_OFFSET]):
             position, end = history_stretch(length, clear.begin, clear.end)
+            if position >= end:
+                yield None  # finding the length has read a value
             while position < end:
-                rows, position, limit = self._store.iterate_once(position, end), end, self.bytes + SLICE_BYTES
+                rows, position = self._store.iterate_once(position, end), end
                 for count, (row, value) in enumerate(rows, 1):
+                    self._read_bytes += len(row) + len(value)
                     if counted_to <= history_version(row) < clear.version:
                         self.bytes += _stored_bytes(row, value)
-                    if count == SLICE_RECORDS or self.bytes > limit:
+                    if count == SLICE_RECORDS or self._read_bytes >= SLICE_BYTES:
                         position = row + b"\0"
                         break
                 del rows  # an iterator keeps the files of its moment

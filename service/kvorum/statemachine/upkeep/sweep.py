@@ -18,7 +18,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import WriteStalledError
-from kvorum.statemachine.reads.clears import hides, history_stretch, key_lengths, read_clears
+from kvorum.statemachine.reads.clears import CLEARS_PER_ROW, hides, history_stretch, key_lengths, read_clears
 from kvorum.statemachine.rows.layout import (
     CHANGES,
     CHANGES_END,
@@ -56,8 +56,11 @@ STEP_ROWS: Final = 400
 KEY_ROWS: Final = 16
 """What it costs to look up the rows of one key, in rows that are walked."""
 
+SLICE_KEYS: Final = 4
+"""Keys looked up in one slice. Beside large values a look-up takes milliseconds, however little it finds."""
+
 BYTES_PER_ROW: Final = 4096
-"""Bytes of a value that take as long as another row."""
+"""Bytes of a key or value that take as long as another row."""
 
 MANY_ROWS: Final = 32
 BEGINS_BYTES_MAX: Final = 256 * 1024
@@ -230,10 +233,12 @@ class ChangeFollower:
         """Keys of the oldest changes rows, and the history prefixes of the keys that they name, descending."""
         rows: list[bytes] = []
         keys: list[bytes] = []
+        size = 0
         for key, row in self._engine.iterate(changes_key(self.swept_to + 1), changes_key(low_watermark + 1)):
             rows.append(key)
             keys += read_changes(row)[1]
-            if len(keys) >= slice_rows:
+            size += len(row)
+            if len(keys) + size // BYTES_PER_ROW >= slice_rows:
                 break
         return rows, sorted(map(history_prefix_of_current, set(keys)), reverse=True)
 
@@ -243,14 +248,15 @@ class ChangeFollower:
         above = pack_u64(garbage.low_watermark + 1)
         begins: dict[bytes, bytes] = {}
         left, work, removed = len(prefixes), 0, 0
-        while left and work < slice_rows:
+        left_at_least = max(0, left - SLICE_KEYS)
+        while left > left_at_least and work < slice_rows:
             prefix = prefixes[left - 1]
             rows: list[bytes] = []
             is_done = True
             work += KEY_ROWS
             for key, value in engine.iterate(self._begins.get(prefix, prefix), prefix + above):
                 rows.append(key)
-                work += 1 + len(value) // BYTES_PER_ROW
+                work += 1 + (len(key) + len(value)) // BYTES_PER_ROW
                 if work > slice_rows + KEY_ROWS and len(rows) > 1:
                     is_done = False
                     break
@@ -322,10 +328,10 @@ def sweep_clears(engine: StorageEngine, clears: Clears, low_watermark: Index, sl
         Rows removed by each slice; those that went at once count as one.
     """
     passed: list[Clear] = []
-    for clear in reversed(clears.up_to(low_watermark)):
+    for count, clear in enumerate(reversed(clears.up_to(low_watermark)), 1):
         if not any(later.covers(clear) for later in passed):  # else that one hides all that this one does
             passed.append(clear)
-        if len(passed) % MANY_ROWS == 0:
+        if count % MANY_ROWS == 0:
             yield 0
     for clear in passed:
         garbage = _Garbage(
@@ -335,6 +341,7 @@ def sweep_clears(engine: StorageEngine, clears: Clears, low_watermark: Index, sl
             position, last = history_stretch(length, clear.begin, clear.end)
             kept: bytes | None = None
             emptied = 0
+            yield 0  # finding the length has read a value, also if the clear has no key of that length
             while position < last:
                 batch = engine.batch()
                 end = position
@@ -432,11 +439,12 @@ def _sweep_slice(
     """Stage the rows between two keys, but at most ``slice_rows``; ``kept`` as in `_Slice`."""
     watermark = pack_u64(garbage.low_watermark)
     removed = examined = work = 0
+    row_work = 1 + len(garbage.clears) // CLEARS_PER_ROW
     for key, value in engine.iterate_once(*stretch):
         if work >= slice_rows:
             return _Slice(examined, removed, key, kept)
         examined += 1
-        work += 1 + len(value) // BYTES_PER_ROW
+        work += row_work + (len(key) + len(value)) // BYTES_PER_ROW
         if kept is not None and kept[:-HISTORY_SUFFIX_BYTES] != key[:-HISTORY_SUFFIX_BYTES]:
             removed += _settle(engine, batch, kept, garbage)
             kept = None

@@ -12,6 +12,7 @@ from __future__ import annotations
 import hashlib
 import struct
 from collections import deque
+from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.cluster_version import decode_version, too_new
@@ -135,13 +136,15 @@ class Export:
 
 
 def _carried(view: View, begin: bytes) -> Iterator[tuple[bytes, bytes] | None]:
-    """The rows from a key on that a sweep would leave; None for others that had to be looked at."""
+    """The rows from a key on that a sweep would leave; None for the work on others, as in `retained_rows`."""
     state = view.get(STATE_KEY)
     low_watermark = 0 if state is None else unpack_state(state).low_watermark
-    yield from view.iterate(begin, CLEAR_PREFIX)
-    yield from view.iterate(max(begin, CLEAR_PREFIX + pack_u64(low_watermark + 1)), CURRENT)
-    yield from retained_rows(view, low_watermark, begin)
-    yield from view.iterate(max(begin, changes_key(low_watermark + 1)), CHANGES_END)
+    return chain(
+        view.iterate(begin, CLEAR_PREFIX),
+        view.iterate(max(begin, CLEAR_PREFIX + pack_u64(low_watermark + 1)), CURRENT),
+        retained_rows(view, low_watermark, begin),
+        view.iterate(max(begin, changes_key(low_watermark + 1)), CHANGES_END),
+    )
 
 
 class StreamCheck:

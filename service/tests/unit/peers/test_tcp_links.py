@@ -15,12 +15,13 @@ from kvorum.config.endpoints import split_endpoint
 from kvorum.core.errors import StartupError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.core.ports import Greeting
-from kvorum.peers import frames
+from kvorum.peers import frames, streams
 from kvorum.peers.connection import AcceptedConnection, DialledConnection
-from kvorum.peers.limits import PING_TICKS_MAX, QUIET_TICKS_MAX
+from kvorum.peers.limits import PING_TICKS_MAX, QUIET_TICKS_MAX, STREAM_IDLE_S, STREAM_REQUEST_BYTES_MAX
 from kvorum.peers.quiet_log import QuietLog
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum_client import KvorumClient, WrongPortError
+from kvorum_sim.loop import VirtualLoop
 from tests.support.tools import LOOPBACKS
 from tests.support.waiting import eventually
 
@@ -375,7 +376,10 @@ async def test_links_peer_that_moved_is_dialled_at_its_new_endpoint() -> None:
     ("sent", "said"),
     [
         (frame(16, b"no request"), "where one request for a stream belongs"),
-        (frame(frames.FrameKind.STREAM_REQUEST, bytes(70_000)), "where one request for a stream belongs"),
+        (
+            frame(frames.FrameKind.STREAM_REQUEST, bytes(STREAM_REQUEST_BYTES_MAX + 1)),
+            "where one request for a stream belongs",
+        ),
         (b"", "asked for a stream but sent no request"),
     ],
 )
@@ -396,6 +400,21 @@ async def test_links_caller_of_a_stream_that_asks_wrongly_is_cut(sent: bytes, sa
     assert said in heard[-1]
     writer.close()
     await listening.stop()
+
+
+def test_item_of_a_stream_may_take_any_time_while_its_bytes_arrive() -> None:
+    """Only silence ends the wait."""
+
+    async def story() -> None:
+        reader = asyncio.StreamReader()
+        for number, byte in enumerate(frame(frames.FrameKind.STREAM_ITEM, b"a large value")):
+            loop.call_later(number * STREAM_IDLE_S / 2, reader.feed_data, bytes([byte]))
+        assert await streams._read_frame(reader) == (frames.FrameKind.STREAM_ITEM, b"a large value")
+        with pytest.raises(TimeoutError):
+            await streams._read_frame(reader)
+
+    with contextlib.closing(VirtualLoop()) as loop:
+        loop.run_until_complete(story())
 
 
 async def test_links_name_nobody_knows_is_counted_as_such() -> None:
