@@ -179,6 +179,9 @@ class RocksdictEngine:
         self._cache, self._cache_bytes = cache, tuning.block_cache_size_mb * MEBIBYTE
         self._path = path
         self._write = database.write
+        self._view_options = ReadOptions()
+        # A long view may be the last user of gigabytes of replaced tables. Deleting those must not hold the loop.
+        self._view_options.set_background_purge_on_iterator_cleanup(True)
         self._tables = _Tables(database, paused=paused)
         self._compactor = Compactor(path, self._tables, tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
@@ -291,7 +294,7 @@ class RocksdictEngine:
 
     def snapshot(self) -> View:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
-        return IteratorView(self._database.iter(ReadOptions()), self._path)
+        return IteratorView(self._database.iter(self._view_options), self._path)
 
     def uncached_snapshot(self) -> View:
         """As `snapshot`, but it reads from the files. No read can go past the block cache, so the cache is emptied."""
