@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart figures guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart large-store figures guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -254,6 +254,9 @@ steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; ST
 restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready; RESTART=--help
 	@$(NEED_C)
 	@$(MEASURE) restart $(RESTART)
+
+large-store: $(READY) ## verify, back up, restore, refill and reclaim large stores under a writer, beside etcd; LARGE=--help
+	@$(MEASURE) large-store $(LARGE)
 
 figures: ## run the benchmarks behind the README's figures; needs micromamba; FIGURES=failover
 	@$(NEED_C)

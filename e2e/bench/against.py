@@ -8,6 +8,7 @@ Both run with the packages that are installed here. The command fails if this ch
 
 import itertools
 import subprocess
+from pathlib import Path
 from typing import Final
 
 from bench.clusters import Kvorum
@@ -27,15 +28,21 @@ def add_options(parser: Parser) -> None:
     parser.flag("--tls", "encrypt all connections, also between the nodes")
 
 
+def unpack(commit: str, folder: Path) -> str:
+    """Put a commit's packages into the folder; returns the PYTHONPATH that runs them."""
+    archive = subprocess.check_output(["git", "archive", commit, *PACKAGES], cwd=ROOT)
+    subprocess.run(["tar", "--extract"], cwd=folder, input=archive, check=True)
+    return ":".join(str(folder / name) for name in PACKAGES)
+
+
 def run(harness: Harness) -> None:
     """Unpack the commit, and measure every cell."""
     options = harness.options
     certificates = Certificates(harness.folder) if options.tls else None
     earlier = Kvorum(harness.folder, certificates=certificates, name="earlier")
-    archive = subprocess.check_output(["git", "archive", options.commit, *PACKAGES], cwd=ROOT)
-    subprocess.run(["tar", "--extract"], cwd=earlier.folder, input=archive, check=True)
+    path = unpack(options.commit, earlier.folder)
     for node in earlier.nodes:
-        node.environment["PYTHONPATH"] = ":".join(str(earlier.folder / name) for name in PACKAGES)
+        node.environment["PYTHONPATH"] = path
     clusters = harness.enter(Kvorum(harness.folder, certificates=certificates)), harness.enter(earlier)
     comparison = Comparison(harness, *clusters)
     works = options.only or (() if options.watchers else WORKS)

@@ -259,21 +259,21 @@ class Etcd(Cluster):
 
     def find_leader(self) -> str | None:
         """Ask each node's status through the JSON gateway of its client port; it needs no etcdctl."""
-        for endpoint in self.endpoints:
-            status = self._asked(endpoint, "/v3/maintenance/status", {})
+        for node, endpoint in zip(self.nodes, self.endpoints, strict=True):
+            status = self.ask(endpoint, "/v3/maintenance/status", {}) if node.running else {}
             if status and status.get("leader") == status["header"]["member_id"]:
                 return endpoint
         return None
 
     def serves(self, endpoint: str) -> bool:
         """Ask it for a linearizable read."""
-        return bool(self._asked(endpoint, "/v3/kv/range", {"key": "AA=="}))
+        return bool(self.ask(endpoint, "/v3/kv/range", {"key": "AA=="}))
 
     def put(self, endpoint: str, key: bytes, value: bytes, timeout_s: float) -> bool:
         """Whether a node acknowledges a write in time."""
         body = {"key": b64encode(key).decode(), "value": b64encode(value).decode()}
         try:
-            return bool(self._asked(endpoint, "/v3/kv/put", body, timeout_s))
+            return bool(self.ask(endpoint, "/v3/kv/put", body, timeout_s))
         except TimeoutError:
             return False
 
@@ -284,13 +284,14 @@ class Etcd(Cluster):
         def write(start: int) -> None:
             pairs = ([b64encode(part).decode() for part in pair(number)] for number in numbers[start : start + batch])
             puts = [{"requestPut": {"key": key, "value": value}} for key, value in pairs]
-            if not self._asked(leader, "/v3/kv/txn", {"success": puts}, 120):
+            if not self.ask(leader, "/v3/kv/txn", {"success": puts}, 120):
                 raise BenchError(f"etcd refused a transaction of {len(puts)} keys")
 
         with ThreadPoolExecutor(WRITERS) as writers:
             list(writers.map(write, range(0, len(numbers), batch)))
 
-    def _asked(self, endpoint: str, path: str, body: dict[str, Any], timeout_s: float = 5) -> dict[str, Any]:
+    def ask(self, endpoint: str, path: str, body: dict[str, Any], timeout_s: float = 5) -> dict[str, Any]:
+        """The answer of a node's JSON gateway; empty if it refuses."""
         with contextlib.closing(http.client.HTTPConnection(endpoint, timeout=timeout_s)) as connection:
             connection.request("POST", path, body=json.dumps(body))
             response = connection.getresponse()

@@ -18,7 +18,7 @@ REBUILD_S_MAX: Final = 1200.0
 LOOK_EVERY_S: Final = 0.5
 
 
-def _votes(cluster: Kvorum, number: int) -> bool:
+def votes(cluster: Kvorum, number: int) -> bool:
     """Whether the node is ready and a voter with its present data directory; the lost one votes on for a while."""
     node = cluster.nodes[number]
     with suppress(OSError, HTTPException):
@@ -43,7 +43,7 @@ def rebuild(harness: Harness, cluster: Kvorum) -> dict[str, float]:
         for window in writes:
             cluster.check()
             slowest_ms = max(slowest_ms, window["max_ms"])
-            if _votes(cluster, number):
+            if votes(cluster, number):
                 return {"voter_s": time.monotonic() - began, "slowest_write_ms": slowest_ms}
     raise BenchError(f"node {number} is no voter after {REBUILD_S_MAX:.0f} s:\n{cluster.nodes[number].tail()}")
 

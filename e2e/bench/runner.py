@@ -33,8 +33,8 @@ Result = dict[str, Any]
 
 NAMES: Final = (
     "against", "archive", "cache-bounds", "cache-speed", "celery-faults", "celery-soak", "celery-speed", "clear",
-    "failover", "false-alarms", "fleet", "idle", "job-queue-soak", "moments", "prices", "programs", "read-scaling",
-    "restart", "scan", "sick", "sockets", "steady", "tasks", "tasks-soak",
+    "failover", "false-alarms", "fleet", "idle", "job-queue-soak", "large-store", "moments", "prices", "programs",
+    "read-scaling", "restart", "scan", "sick", "sockets", "steady", "tasks", "tasks-soak",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 

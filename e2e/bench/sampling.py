@@ -67,9 +67,9 @@ def line(title: str, window: Window) -> str:
 
 
 def take_peak_mib(cluster: Cluster) -> float:
-    """The most resident memory that a node has had since its start, or since the last call."""
+    """The most resident memory that a running node has had since its start, or since the last call."""
     peaks = []
-    for node in cluster.nodes:
+    for node in (node for node in cluster.nodes if node.running):
         status = Path(f"/proc/{node.pid}/status").read_text(encoding="utf-8")
         peaks.append(int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024)
         Path(f"/proc/{node.pid}/clear_refs").write_text("5", encoding="utf-8")

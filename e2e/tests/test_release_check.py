@@ -95,8 +95,8 @@ def test_repair_repeats_only_the_parts_that_it_can_affect(checkout):
     _, parts = checkout.check()
 
     repair = checkout.commit({"helm/kvorum/values.yaml": "", "service/kvorum/raft/DESIGN.md": ""})
-    assert checkout.check() == (0, ["extended", "kubernetes", "ci"])
-    assert checkout.parts_that_are(f"passed on {repair}") == ["extended", "kubernetes", "ci"]
+    assert checkout.check() == (0, ["extended", "kubernetes", "large", "ci"])
+    assert checkout.parts_that_are(f"passed on {repair}") == ["extended", "kubernetes", "large", "ci"]
 
     checkout.commit({"client/kvorum_client/celery/_channel.py": ""})
     assert checkout.parts_that_are(f"passed on {first}") == ["raft", "paxos", "crash"]
