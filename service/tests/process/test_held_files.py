@@ -22,6 +22,7 @@ VALUE_BYTES = 500_000
 @pytest.mark.extended
 @pytest.mark.parametrize("engine", as_params(ENGINES))
 async def test_reclaim_waits_for_a_backup_until_its_reader_has_gone(make_cluster, engine) -> None:
+    """The deleted value is in no table once the reclaim has succeeded."""
     cluster = make_cluster(1, "[mvcc]\nretention_seconds = 1\n").alone()
     cluster.nodes[0].environment["KVORUM_DATABASE__ENGINE"] = engine
     node = await cluster.serve()

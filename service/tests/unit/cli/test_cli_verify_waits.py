@@ -69,6 +69,7 @@ async def node(monkeypatch):
 
 @pytest.mark.parametrize("looks_per_line", [1, 10**9], ids=["reporting", "silent-like-0.10.0"])
 async def test_verify_outlasts_its_limit_while_the_node_advances(node, monkeypatch, looks_per_line) -> None:
+    """A node that sends no reports counts as advancing while its status page answers."""
     monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", looks_per_line)
     verifying = node.verify()
     while node.now < 3 * hash_request.STALL_S and not verifying.done():
@@ -78,6 +79,7 @@ async def test_verify_outlasts_its_limit_while_the_node_advances(node, monkeypat
 
 
 async def test_verify_names_a_hash_that_stands_still_and_blames_no_endpoint(node) -> None:
+    """Reports that repeat themselves are no progress."""
     node.slices = count(step=0)
     with pytest.raises(UnavailableError, match="its hash has not advanced for 60 s") as raised:
         await node.verify()
@@ -86,6 +88,7 @@ async def test_verify_names_a_hash_that_stands_still_and_blames_no_endpoint(node
 
 
 async def test_interrupted_verify_ends_the_hash(node, monkeypatch) -> None:
+    """The node notices the closed connection without writing to it."""
     monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", 10**9)
     verifying = node.verify()
     await node.began.wait()
