@@ -55,7 +55,7 @@ def _current(view: View, low_watermark: Index, begin: bytes) -> Iterator[tuple[b
 
 
 def _history(view: View, low_watermark: Index, begin: bytes) -> Iterator[tuple[bytes, bytes] | None]:
-    cleared = [clear for _, clear in read_clears(view) if clear.version <= low_watermark]
+    cleared = _clears_up_to(view, low_watermark)
     watermark = pack_u64(low_watermark)
     held: tuple[bytes, bytes] | None = None  # at or below the watermark; the next row shows if it is its key's newest
     held_key = b""
@@ -76,6 +76,10 @@ def _history(view: View, low_watermark: Index, begin: bytes) -> Iterator[tuple[b
             held, held_key = pair, key
     if held is not None:
         yield from _if_it_exists(held, low_watermark, cleared)
+
+
+def _clears_up_to(view: View, low_watermark: Index) -> list[Clear]:
+    return [clear for _, clear in read_clears(view) if clear.version <= low_watermark]
 
 
 def _if_it_exists(
