@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import Applied
+from kvorum.storage.faults import damage_behind
+from kvorum.thrift.rules import DAMAGED
 from kvorum_sim.linearizability import Outcome
 
 if TYPE_CHECKING:
@@ -77,7 +79,14 @@ class Call:
     def serve(self) -> None:
         """A read may be served now."""
         assert self.look is not None
-        self.result = self.look()
+        try:
+            self.result = self.look()
+        except Exception as error:
+            if damage_behind(error) is None:
+                raise
+            self.process.request_failed(error)
+            self.refused(DAMAGED)
+            return
         self._answer(Outcome.OK)
 
     def refused(self, refusal: Refusal) -> None:

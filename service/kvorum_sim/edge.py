@@ -92,7 +92,8 @@ class Clients:
             clock=process.clock,
             wall=lambda: process.wall_ms() / 1000,
             draw=lambda: 1.0,
-            on_defect=self.loop.fail,
+            on_defect=process.request_failed,
+            report_if_damage=process.damage.report_if_damage,
             logger=process.logger,
         )
         server.edge.cache = process.cache

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from kvorum.storage.wal.system import SystemCalls
+from kvorum_sim.volume import Volume
 
 if TYPE_CHECKING:
     import random
@@ -68,6 +69,8 @@ class SimulatedFiles:
         """The disk is full: calls that need space fail with ENOSPC."""
         self.fail_next: str | None = None
         """``write`` or ``sync``: the next such call fails with EIO."""
+        self.volume = Volume()
+        """Decides which reads fail."""
         self.short_writes = False
         """Writes may write less than they were given."""
         self.torn = 0
@@ -287,9 +290,12 @@ class SimulatedFiles:
         self._open.pop(descriptor, None)
 
     def _read(self, descriptor: int, size: int, offset: int) -> bytes:
-        return bytes(self._open[descriptor][1].live[offset : offset + size])
+        path, file = self._open[descriptor]
+        self.volume.read_log(path, whole=False)
+        return bytes(file.live[offset : offset + size])
 
     def _read_file(self, path: Path) -> bytes:
+        self.volume.read_log(path, whole=True)
         return bytes(self._at(path).live)
 
     def _list_directory(self, path: Path) -> list[Path]:

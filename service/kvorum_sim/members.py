@@ -16,6 +16,7 @@ from kvorum.consensus.promises import NOTE_S
 from kvorum.core.errors import StartupError
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
+from kvorum_sim.volume import NO_OUTAGE
 from kvorum_sim.world import seat
 
 if TYPE_CHECKING:
@@ -49,7 +50,8 @@ async def _moved_directory(world: World) -> bool:
     seated = machine is not None and machine.configuration.seats(node_id, process.disk.incarnation)
     world.crash(node_id, power=True)
     try:
-        world.start(node_id, elsewhere=True)
+        with process.disk.volume.spared():
+            world.start(node_id, elsewhere=True)
     except StartupError:
         world.probes[Probe.PLACE_REFUSED] += 1
     else:
@@ -95,18 +97,29 @@ async def _lost_disk(world: World) -> bool:
     world.changing = True
     try:
         # Every node must first have what is committed now: a voter that still lacks entries counts like a lost one.
-        if not await _until(world, _all_hold(world)):
+        if not await until_all_hold(world):
             return False
         node_id = process.node_id
         if world.process(node_id) is not process or process.paused:
             return False
-        world.crash(node_id)
-        incarnation = world.wipe(node_id)
-        await asyncio.sleep(world.chance.uniform(0, 1.0))
-        restart(world, node_id)
-        return await _until(world, lambda: _votes(world, node_id, incarnation))
+        return await replace_disk(world, node_id)
     finally:
         world.changing = False
+
+
+async def until_all_hold(world: World) -> bool:
+    """Wait until every node has what is committed now; returns whether that has happened in time."""
+    return await _until(world, _all_hold(world))
+
+
+async def replace_disk(world: World, node_id: NodeId) -> bool:
+    """Start a node on an empty disk; returns whether the node votes again in time."""
+    if world.process(node_id) is not None:
+        world.crash(node_id)
+    incarnation = world.wipe(node_id)
+    await asyncio.sleep(world.chance.uniform(0, 1.0))
+    restart(world, node_id)
+    return await _until(world, lambda: _votes(world, node_id, incarnation))
 
 
 async def _restored_disk(world: World) -> bool:
@@ -196,6 +209,7 @@ def _unharmed(world: World) -> bool:
     return (
         len(world.alive) == len(world.node_ids)
         and not (world.loss or world.lateness or world.duplication or world.expected_failures)
+        and all(each.disk.volume.outage is NO_OUTAGE and not each.consensus.standing.is_stuck for each in world.alive)
         and all(world.network.passes(one, other) for one, other in combinations(world.node_ids, 2))
         and all(
             process.consensus.standing.is_participating and not process.consensus.standing.stopping

@@ -8,10 +8,13 @@ its write buffer is full, so some later batches may survive, always the oldest o
 from __future__ import annotations
 
 from bisect import bisect_left, insort
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import LocalError, OutOfSpaceError, WriteStalledError
 from kvorum.core.ports import EngineFiles, EngineStatistics
+from kvorum.storage.faults import rocksdb_failure
+from kvorum_sim.volume import StoreFolder
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -88,20 +91,23 @@ class _Map:
 class _FrozenView:
     """A view of a map that doesn't change any more."""
 
-    def __init__(self, frozen: _Map) -> None:
+    def __init__(self, frozen: _Map, folder: StoreFolder) -> None:
+        self.folder = folder
         self._map = frozen
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
+        self.folder.read_keys((key,))
         return self._map.values.get(key)
 
     def multi_get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Values of many keys in their order."""
+        self.folder.read_keys(keys)
         return [self._map.values.get(key) for key in keys]
 
     def iterate(self, begin: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Pairs with begin <= key < end, in order or from the upper end down."""
-        return self._map.iterate(begin, end, reverse=reverse)
+        return self.folder.read_rows(self._map.iterate(begin, end, reverse=reverse))
 
 
 class MemoryEngine:
@@ -109,10 +115,13 @@ class MemoryEngine:
     `core.ports.StorageEngine` in memory.
 
     Set ``stalled`` to simulate a write stall, and ``full`` to simulate a full disk: as in RocksDB, writes work until a
-    flush has failed, and fail from then on until `go_on`.
+    flush has failed, and fail from then on until `go_on`. ``folder`` decides which reads fail.
     """
 
     def __init__(self) -> None:
+        self.folder = StoreFolder()
+        self.stopped_by = ""
+        """The status of a failed compaction. Writes and flushes fail with it until the engine is opened again."""
         self.stalled = False
         self.full = False
         self.refusing = False
@@ -126,16 +135,18 @@ class MemoryEngine:
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
+        self.folder.read_keys((key,))
         return self._map.values.get(key)
 
     def multi_get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Values of many keys in their order."""
+        self.folder.read_keys(keys)
         return [self._map.values.get(key) for key in keys]
 
     def iterate(self, begin: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
         """Pairs with begin <= key < end, in order or from the upper end down, as of this moment."""
         self._map.watched = True
-        return self._map.iterate(begin, end, reverse=reverse)
+        return self.folder.read_rows(self._map.iterate(begin, end, reverse=reverse))
 
     def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """There is no cache here."""
@@ -158,6 +169,7 @@ class MemoryEngine:
             msg = "write to a closed engine" if self._closed else "this batch was written before; build a new one"
             raise LocalError(msg)
         batch.spent = True
+        self._raise_if_stopped()
         if self.stalled:
             msg = "the engine was told to stall"
             raise WriteStalledError(msg)
@@ -176,7 +188,7 @@ class MemoryEngine:
     def snapshot(self) -> View:
         """A view that stays as it is now until dropped."""
         self._map.watched = True
-        return _FrozenView(self._map)
+        return _FrozenView(self._map, self.folder)
 
     def flush(self, batches: int | None = None) -> None:
         """
@@ -188,6 +200,7 @@ class MemoryEngine:
         Raises:
             OutOfSpaceError: There is no space; nothing is lost.
         """
+        self._raise_if_stopped()
         if self.full or self.refusing:
             self.refusing = True
             raise OutOfSpaceError(_FULL)
@@ -198,7 +211,14 @@ class MemoryEngine:
         del self._unflushed[:count]
 
     def compact(self, kept_share: float = 1.0) -> None:
-        """Deleted rows leave nothing behind here."""
+        """Deleted rows leave nothing behind here. But a compaction reads all tables, and a bad one stops the engine."""
+        del kept_share
+        if self.folder.bad_tables and not self.stopped_by:
+            self.stopped_by = self.folder.read_table(min(self.folder.bad_tables))
+
+    def _raise_if_stopped(self) -> None:
+        if self.stopped_by:
+            raise rocksdb_failure(self.stopped_by, self.stopped_by)
 
     def files(self) -> EngineFiles:
         """There are none, so a sweep is always due."""
@@ -228,4 +248,5 @@ class MemoryEngine:
             survivor._map.apply(changes)
         survivor._flushed = survivor._map.copy()
         survivor.full = self.full
+        survivor.folder = replace(self.folder)
         return survivor

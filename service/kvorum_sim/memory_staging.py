@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kvorum_sim.memory_engine import MemoryEngine
+from kvorum_sim.volume import StoreFolder
 
 if TYPE_CHECKING:
     from kvorum.core.ports import StorageEngine
@@ -33,6 +34,7 @@ class MemoryStaging:
         """An empty engine."""
         await asyncio.sleep(self.delay_s)
         self._staged = MemoryEngine()
+        self._staged.folder = StoreFolder(self.engine.folder.volume, self.engine.folder.number + 1)
         return self._staged
 
     async def seal(self) -> None:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.machine import TransferAsked
-from kvorum_sim import members, sicknesses
+from kvorum_sim import damage, members, sicknesses
 from kvorum_sim.impatient import Impatient
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
@@ -271,7 +271,7 @@ async def _disk_failure(world: World) -> bool:
     return took_effect
 
 
-async def _damage(world: World) -> bool:
+async def _damaged_log(world: World) -> bool:
     """
     Flip a bit of synced data: the node must refuse to start.
 
@@ -284,21 +284,22 @@ async def _damage(world: World) -> bool:
     world.crash(node_id)
     disk = world.disk(node_id).log
     # A node that never became a member has promised nothing: it clears its directory and begins anew.
-    damage = disk.flip_synced_bit() if world.disk(node_id).cluster_id is not None else None
-    if damage is None:
+    bit = disk.flip_synced_bit() if world.disk(node_id).cluster_id is not None else None
+    if bit is None:
         restart(world, node_id)
         return False
     world.refused.add(node_id)
     full, disk.files.full = disk.files.full, False
     try:
-        world.start(node_id)
+        with process.disk.volume.spared():
+            world.start(node_id)
     except StorageFailedError:
         world.probes[Probe.DAMAGE_REFUSED] += 1
     else:
-        world.violated(f"node {node_id} starts on a damaged log: {damage}")
+        world.violated(f"node {node_id} starts on a damaged log: {bit}")
     disk.files.full = full
     await asyncio.sleep(world.chance.uniform(0.1, 1.5))
-    disk.files.flip(*damage)
+    disk.files.flip(*bit)
     world.refused.discard(node_id)
     restart(world, node_id)
     return True
@@ -338,7 +339,7 @@ async def _transfer(world: World) -> bool:
     machine = leader.consensus.standing.machine
     if machine is None or machine.transferring_to is not None:
         return False
-    leader.consensus.manager.feed(TransferAsked(target))
+    leader.loop.call_now(leader.consensus.manager.feed, TransferAsked(target))
     end = world.now() + 2.0
     while world.now() < end:
         await asyncio.sleep(0.02)
@@ -366,11 +367,12 @@ KINDS: Final[dict[str, Strike]] = {
     "disk full": _disk_full,
     "store full": _store_full,
     "disk failure": _disk_failure,
-    "damaged log": _damage,
+    "damaged log": _damaged_log,
     "clock jump": _clock_jump,
     "engine stall": _stall,
     "transfer": _transfer,
     **members.KINDS,
+    **damage.KINDS,
 }
 
 

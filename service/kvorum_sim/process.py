@@ -9,9 +9,10 @@ all that are due run at once.
 from __future__ import annotations
 
 import random
+from contextlib import aclosing
 from copy import deepcopy
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
+from dataclasses import dataclass, field, replace
+from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, Protocol, cast
 
 from kvorum.app.rooms import connect_rooms
 from kvorum.consensus.base import frames
@@ -19,19 +20,23 @@ from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
 from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster_version import BASE, NEWEST
+from kvorum.core.damage import Condition, DamagedDataError
 from kvorum.core.entries import entry_bytes
-from kvorum.core.errors import OutOfSpaceError
+from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError
+from kvorum.integrity.damage import Damage
 from kvorum.routing.manager import RoutingSettings
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_sim.disk import SimulatedLog
+from kvorum_sim.marks import SimulatedMarks, judge_mark
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging
 from kvorum_sim.process_loop import ProcessLoop
+from kvorum_sim.volume import Volume
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
     from pathlib import Path
 
     import structlog
@@ -40,7 +45,7 @@ if TYPE_CHECKING:
     from kvorum.cluster.changes import Change, Outcome
     from kvorum.core._peer_note import PeerNote
     from kvorum.core.entries import Entry
-    from kvorum.core.errors import Refusal, StorageFailedError
+    from kvorum.core.errors import Refusal
     from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum.core.operations import Applied
@@ -97,6 +102,14 @@ class Witness(Protocol):
 
     def failed(self, process: Process, error: StorageFailedError) -> None:
         """A process ends because its disk failed."""
+        ...
+
+    def exited(self, process: Process, error: BaseException) -> None:
+        """A process ends because of damage."""
+        ...
+
+    def violated(self, what: str) -> NoReturn:
+        """End the run."""
         ...
 
 
@@ -197,12 +210,21 @@ class _WatchedHandler:
             if delay:
                 loop.call_later(delay, handler, peer, incarnation, kind, payload)
             elif loop.alive and not loop.paused and not loop.blocked:
-                handler(peer, incarnation, kind, payload)
+                loop.call_now(handler, peer, incarnation, kind, payload)
             else:
                 loop.now_or_held(handler, peer, incarnation, kind, payload)
 
-    def serve_stream(self, peer: NodeId, incarnation: Incarnation, request: bytes) -> AsyncIterator[bytes]:
-        return self._handler.serve_stream(peer, incarnation, request)
+    async def serve_stream(self, peer: NodeId, incarnation: Incarnation, request: bytes) -> AsyncIterator[bytes]:
+        items = cast("AsyncGenerator[bytes]", self._handler.serve_stream(peer, incarnation, request))
+        try:
+            async with aclosing(items):
+                async for item in items:
+                    yield item
+        except Exception as error:
+            if not self._process.loop.ends_process(error):
+                raise
+            msg = "connection reset by the peer"
+            raise RemoteError(msg) from error
 
 
 class _Logger:
@@ -248,6 +270,7 @@ class Disk:
     """How long the store blocks the loop for each group that is applied."""
     apply_s_per_byte: float = 0.0
     """The same for each byte of the group; it gives the node a capacity."""
+    volume: Volume = field(default_factory=Volume)
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
@@ -307,6 +330,7 @@ class Process:
         disk.boots += 1
         if disk.cluster_id is None:
             disk.clear()
+        disk.engine.folder.volume = disk.log.files.volume = disk.volume
         chance = random.Random(f"{seed} node {node_id} boot {disk.boots}")
         self.node_id = node_id
         self.disk = disk
@@ -324,6 +348,7 @@ class Process:
         self.links = network.links(node_id, [member.node_id for member in listed.members.members])
         self._watch_links(witness)
         self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
+        self.damage = Damage(SimulatedMarks(self.staging, disk.log.files), "replace its disk", self.logger)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             ConsensusSettings(
                 node_id=node_id,
@@ -340,6 +365,9 @@ class Process:
             listed,
             first_index,
         )
+        self.damage.attach(self.consensus)
+        self.consensus.after_tick.append(self._tick_damage)
+        self.loop.ends_process = self._ends_for_damage
         _watch_manager(self, witness)
         self._clients = clients
         self.server: ThriftServer | None = None
@@ -374,6 +402,7 @@ class Process:
             logger=self.logger,
             scheduler=self.scheduler,
             staging=self.staging,
+            damage=self.damage,
         )
 
     def __repr__(self) -> str:
@@ -438,7 +467,29 @@ class Process:
 
     def state_hash(self) -> tuple[Index, str]:
         """Applied index and hash of the logical content."""
-        return next(found for found in self.executor.state_hash() if found is not None)
+        with self.disk.volume.spared():
+            return next(found for found in self.executor.state_hash() if found is not None)
+
+    def request_failed(self, error: BaseException) -> None:
+        """As in `app.node`, damage fails only the request if peers may need this vote. Other errors end the run."""
+        if not self.damage.report_if_damage(error):
+            self._time.fail(error)
+        elif self.consensus.standing.is_sole_voter:
+            self._ends_for_damage(error)
+
+    def _ends_for_damage(self, error: BaseException) -> bool:
+        """End as `app.node` does, if the error is damage or asks for the restart of a stuck node."""
+        asks_for_restart = isinstance(error, StorageFailedError) and self.damage.condition == Condition.STUCK
+        if not (self.damage.report_if_damage(error) or asks_for_restart):
+            return False
+        self.loop.paused = True  # until the crash, which must come between two callbacks
+        self._time.call_soon(self._witness.exited, self, error)
+        return True
+
+    def _tick_damage(self, _now: float) -> None:
+        self.damage.tick()
+        if wrong := judge_mark(self.damage, self.staging.engine.folder):
+            self._witness.violated(f"{self!r} {wrong}")
 
     def _hash_later(self) -> None:
         target = (self.executor.applied_index // HASH_SPACING + 1) * HASH_SPACING
@@ -458,6 +509,8 @@ class Process:
                 engine.flush(begun)
             except OutOfSpaceError:
                 self.consensus.applier.flush_refused()
+            except DamagedDataError as error:
+                self.consensus.applier.flush_failed(error)
             else:
                 done()
 

@@ -36,6 +36,8 @@ class ProcessLoop(BareLoop):
         self._loop = loop
         self.time = loop.time  # type: ignore[method-assign]
         self.alive = True
+        self.ends_process: Callable[[Exception], bool] = lambda _: False
+        """Hears of each error that nobody has caught. If the error does not end the process, it ends the run."""
         self.paused = False
         self.resumed_at = 0.0
         self.blocked = False
@@ -71,7 +73,12 @@ class ProcessLoop(BareLoop):
         """Create a task that ends with the process and waits while it is paused."""
 
         async def run() -> T:  # from Python 3.12 on, a task takes no generator
-            return await self._steps(coro)
+            try:
+                return await self._steps(coro)
+            except Exception as error:
+                if self.ends_process(error):
+                    raise asyncio.CancelledError from error
+                raise
 
         task = self._loop.create_task(run(), name=name, context=context)
         self._tasks[task] = None
@@ -137,15 +144,28 @@ class ProcessLoop(BareLoop):
         for callback, args in held:
             self._loop.call_soon(self._run, callback, args)
 
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """As asyncio's."""
+        if not self.ends_process(context["exception"]):
+            self._loop.call_exception_handler(context)
+
+    def call_now(self, callback: Callable[..., object], *args: object) -> None:
+        """Run code of this process. What the code raises may end the process."""
+        try:
+            callback(*args)
+        except Exception as error:
+            if not self.ends_process(error):
+                raise
+
     def now_or_held(self, callback: Callable[..., object], *args: object) -> None:
         """Run a callback now, or when the pause is over."""
         if self.paused or self.blocked:
             self._held.append((callback, args))
         elif self.alive:
-            callback(*args)
+            self.call_now(callback, *args)
 
     def _run(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
         if self.paused or self.blocked:
             self._held.append((_unless_cancelled, (self._loop.current, callback, args)))
         elif self.alive:
-            callback(*args)
+            self.call_now(callback, *args)

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.errors import StorageFailedError
+from kvorum.storage.faults import damage_behind
 from kvorum_sim.probes import Probe
 
 if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
     from kvorum_sim.process import Process
     from kvorum_sim.world import World
+
+BACK_OFF_S: Final = (0.05, 1.0)
+"""The shortest and the longest wait of a supervisor before it starts a process again."""
 
 
 def victim(world: World) -> Process | None:
@@ -30,7 +35,7 @@ def restart(world: World, node_id: NodeId) -> None:
         return
     files = world.disk(node_id).log.files
     try:
-        world.start(node_id)
+        _start_despite_damage(world, node_id)
     except StorageFailedError:
         if node_id in world.expected_failures and files.fail_next is None:
             # The planned disk failure happened during the start.
@@ -41,6 +46,34 @@ def restart(world: World, node_id: NodeId) -> None:
             world.probes[Probe.START_REFUSED] += 1
         else:
             raise
+
+
+def _start_despite_damage(world: World, node_id: NodeId) -> None:
+    """A start that meets damage may fail, and is repeated later."""
+    failures = world.disk(node_id).volume.failures
+    failures_before = len(failures)
+    try:
+        world.start(node_id)
+    except Exception as error:
+        is_of_storage = isinstance(error, StorageFailedError) or damage_behind(error) is not None
+        if not is_of_storage or len(failures) == failures_before:
+            raise
+        world.remark(f"node {node_id} does not start: {error}")
+        world.probes[Probe.START_FAILED] += 1
+        if world.process(node_id) is not None:
+            world.crash(node_id, power=True)
+        else:
+            world.network.crash(node_id, power=True)
+        _restart_later(world, node_id)
+
+
+def supervise(world: World) -> None:
+    """From now on, restart each process that ends because of damage."""
+    world.supervisor = partial(_restart_later, world)
+
+
+def _restart_later(world: World, node_id: NodeId) -> None:
+    world.loop.call_later(world.chance.uniform(*BACK_OFF_S), restart, world, node_id)
 
 
 async def heal(world: World) -> None:

@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, nemesis, sick_nodes
+from kvorum_sim import births, damage, nemesis, sick_nodes
 from kvorum_sim.applications import Applications
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cache.programs import PAUSE_S
@@ -55,6 +55,10 @@ SICK_EVERY: Final = 12
 """One seed in this many has sick nodes, and checks how long they hold clients up."""
 CACHE_EVERY: Final = 12
 """One seed in this many runs programs that use the memory cache. Every second of them is about witnesses."""
+DAMAGE_EVERY: Final = 5
+"""One seed in this many adds damage of running nodes to its mix of faults."""
+DAMAGE_FROM: Final = 24
+"""Lower seeds have no damage: seeded bugs rely on their histories."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,6 +104,7 @@ class Scenario:
         """One to three kinds of fault; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
         drawn = _with_slow_nodes(seed, _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3)))))
+        drawn = _with_damage(seed, drawn)
         programs = edge is not False and _has_programs(seed, kinds)
         edge = _has_edge(seed, kinds) if edge is None else edge
         if edge:
@@ -158,7 +163,7 @@ class Scenario:
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
 
-_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes"})
+_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS})
 
 
 def _met_by_the_store(seed: int, kinds: list[str]) -> tuple[str, ...]:
@@ -171,6 +176,17 @@ def _met_by_the_store(seed: int, kinds: list[str]) -> tuple[str, ...]:
 def _with_slow_nodes(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     """Add slow nodes to one history in six."""
     return tuple(sorted((*kinds, "slow nodes"))) if random.Random(f"slow {seed}").random() < 1 / 6 else kinds
+
+
+def _with_damage(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
+    """By the seed's number, add read errors, wrong checksums, or both."""
+    if seed < DAMAGE_FROM or seed % DAMAGE_EVERY != 4:
+        return kinds
+    if not {"churn", "lost disk", "restored disk"}.isdisjoint(kinds):
+        # Only one fault at a time may cost a vote, so a wrong checksum would keep these from taking effect.
+        return tuple(sorted((*kinds, damage.READ_ERRORS)))
+    mixes = ([damage.READ_ERRORS], [damage.READ_ERRORS], [damage.WRONG_CHECKSUM], list(damage.KINDS))
+    return tuple(sorted((*kinds, *random.Random(f"damage {seed}").choice(mixes))))
 
 
 def _earlier(seed: int) -> frozenset[int]:
@@ -407,6 +423,7 @@ async def _story(world: World, scenario: Scenario, begun: list[Index]) -> str:
     await heal(world)
     await upgrade(world)
     await asyncio.gather(*clients)
+    await damage.judge_recovery(world)
     await settle_members(world)
     await world.until(world.converged, within_s=SETTLED_S, what="all nodes to agree")
     await world.until(lambda: is_upgraded(world), within_s=SETTLED_S, what="the cluster version to rise")

@@ -43,6 +43,7 @@ if TYPE_CHECKING:
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum_sim.disk import Shadow
     from kvorum_sim.process import Copy
+    from kvorum_sim.volume import StoreFolder
 
 __all__ = ["REQUEST_TIMEOUT_S", "Violation", "World"]
 
@@ -73,6 +74,8 @@ class World:
     """While this is true, no other fault may begin."""
     wrong_clock: NodeId | None = None
     """The one node whose wall clock jumps: kvorum believes a time that a majority attests."""
+    supervisor: Callable[[NodeId], None] | None = None
+    """Hears of each node whose process has ended because of damage."""
 
     def __init__(
         self, seed: int, *, nodes: int = 3, bounds: Bounds | None = None, pods: bool = False, edge: bool = False
@@ -185,6 +188,11 @@ class World:
         """The disk of a node."""
         process = self._processes.get(node_id)
         return self._disks[node_id] if process is None else process.disk
+
+    def folder(self, node_id: NodeId) -> StoreFolder:
+        """The directory of a node's current store."""
+        process = self._processes.get(node_id)
+        return (self._disks[node_id].engine if process is None else process.staging.engine).folder
 
     def leader(self) -> Process | None:
         """The leader that serves clients; if several think so, the one with the highest term."""
@@ -548,6 +556,17 @@ class World:
         if self._processes.get(node_id) is process:
             self.crash(node_id, power=self.chance.random() < 0.5)
 
+    def exited(self, process: Process, error: BaseException) -> None:
+        """End a process that has met damage, and tell the supervisor."""
+        if not process.disk.volume.failures:
+            self.violated(f"{process!r} ends although none of its reads has failed: {error}")
+        if process.alive:
+            self.remark(f"{process!r} exits: {error}")
+            self.probes[Probe.DAMAGE_EXIT] += 1
+            self.crash(process.node_id, power=True)
+            if self.supervisor is not None:
+                self.supervisor(process.node_id)
+
     def applying(self, process: Process, entries: Sequence[Entry]) -> None:
         """Check that all nodes apply the same record at each index, and that it is durable on their own disk."""
         if not process.alive:
@@ -578,6 +597,10 @@ class World:
             self.probes[Probe.SYNC_HANGS] += 1
         elif event.startswith("the data of this node were restored"):
             self.probes[Probe.COPY_DOUBTED] += 1
+        elif event.startswith("the damaged store takes no more writes"):
+            self.probes[Probe.STUCK] += 1
+        elif event.startswith("a read error has passed"):
+            self.probes[Probe.READ_ERROR_PASSED] += 1
         elif event.startswith("a peer runs on an older copy"):
             self._check_suspicion(process, fields["peer"])
         elif event.startswith("peer sent what"):
