@@ -7,7 +7,8 @@ import pytest
 
 from kvorum.core.codec import encode_operation
 from kvorum.core.damage import Condition
-from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
+from kvorum.core.errors import ErrorCode
+from kvorum.core.operations import AtomicCommit, GrantLease, Mutation, MutationKind, bound
 from kvorum.integrity.damage import READ_AGAIN_S
 from kvorum.statemachine.expiry import expiry
 from kvorum.storage.faults import rocksdb_failure
@@ -104,5 +105,24 @@ def test_stopping_leader_passes_over_a_damaged_heir():
         term = leader.consensus.standing.term
         await leader.cluster.membership.handover.hand_over(damaged.node_id)
         assert (leader.consensus.standing.leader, leader.consensus.standing.term) == (healthy.node_id, term + 1)
+
+    world.run(story())
+
+
+def test_renewal_is_refused_in_time_while_the_leader_declines_it():
+    """A stuck leader answers each question at once, and the follower asks again at each tick."""
+    world = World(0)
+
+    async def story():
+        await settled(world)
+        _, grant = await world.write(0, "grant", encode_operation(GrantLease(HOUR_MS)))
+        for process in world.alive:
+            process.staging.engine.folder.corrupt = frozenset({COLD_TABLE})
+            process.staging.engine.compact()
+            process.consensus.applier.flush_now()
+        await asyncio.sleep(2)
+        follower = next(process for process in world.alive if not process.consensus.standing.is_leader)
+        _, renewal = await world.renew(follower.node_id, grant.index)
+        assert renewal.refusal.code == ErrorCode.UNAVAILABLE
 
     world.run(story())

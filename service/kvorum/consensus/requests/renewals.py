@@ -165,7 +165,8 @@ class Renewals:
     def _answered(self, batch: list[_Waiting], answers: Sequence[int] | None) -> None:
         """Times to live, 0 for a lease that has ended; None: ask again, at the next tick."""
         if answers is None:
-            self._waiting += batch
+            # The tick asks again before it calls `expire`, which would never find these waiting.
+            self._wait_or_refuse(batch, self.clock())
             return
         for waiting, ttl_ms in zip(batch, answers, strict=True):
             if ttl_ms:
@@ -214,9 +215,14 @@ class Renewals:
             if question.term != term or now >= question.asked_at + ASK_AGAIN_S:
                 del self._asked[number]
                 self._waiting += question.batch
-        late = [waiting for waiting in self._waiting if now >= waiting.expires]
+        batch, self._waiting = self._waiting, []
+        self._wait_or_refuse(batch, now)
+
+    def _wait_or_refuse(self, batch: list[_Waiting], now: float) -> None:
+        """Keep for the next question the renewals that have time left."""
+        self._waiting += [waiting for waiting in batch if now < waiting.expires]
+        late = [waiting for waiting in batch if now >= waiting.expires]
         if late:
-            self._waiting = [waiting for waiting in self._waiting if now < waiting.expires]
             refusal = self.standing.unavailable("no leader with a quorum confirmed the renewal in time")
             for waiting in late:
                 waiting.pending.refused(refusal)
