@@ -190,7 +190,8 @@ class LogDisk:
         system = self.files.system
         groups: list[tuple[int, Path, int, int]] = []
         for path in system.list_directory(DIRECTORY):
-            data = system.read_file(path)
+            with self.files.volume.spared():
+                data = system.read_file(path)
             header = decode_file_header(data[:FILE_HEADER_BYTES])
             if header is None:
                 continue

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum.core.ids import NodeId
-    from kvorum_sim.process import Copy
+    from kvorum_sim.process import Copy, Process
     from kvorum_sim.world import World
 
 CHANGE_S: Final = 25.0
@@ -209,13 +209,15 @@ def _unharmed(world: World) -> bool:
     return (
         len(world.alive) == len(world.node_ids)
         and not (world.loss or world.lateness or world.duplication or world.expected_failures)
-        and all(each.disk.volume.outage is NO_OUTAGE and not each.consensus.standing.is_stuck for each in world.alive)
         and all(world.network.passes(one, other) for one, other in combinations(world.node_ids, 2))
-        and all(
-            process.consensus.standing.is_participating and not process.consensus.standing.stopping
-            for process in world.alive
-        )
+        and all(map(_takes_part, world.alive))
     )
+
+
+def _takes_part(process: Process) -> bool:
+    standing = process.consensus.standing
+    may_end_for_damage = standing.is_stuck or process.disk.volume.outage is not NO_OUTAGE
+    return standing.is_participating and not standing.stopping and not may_end_for_damage
 
 
 def _trusted(world: World, node_id: NodeId) -> bool:

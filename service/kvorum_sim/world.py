@@ -52,6 +52,18 @@ T = TypeVar("T")
 REQUEST_TIMEOUT_S: Final = 10.0
 """Deadline of a client's call, as the service's default."""
 
+_PROBES_OF_EVENTS: Final = {
+    "a sync of the log hangs": Probe.SYNC_HANGS,
+    "the data of this node were restored": Probe.COPY_DOUBTED,
+    "the damaged store takes no more writes": Probe.STUCK,
+    "a read error has passed": Probe.READ_ERROR_PASSED,
+}
+"""By the beginning of a log line."""
+
+
+def _probe_of(event: str) -> str | None:
+    return next((probe for beginning, probe in _PROBES_OF_EVENTS.items() if event.startswith(beginning)), None)
+
 
 def seat(node_id: NodeId) -> Member:
     """A member as a configuration file lists it."""
@@ -593,14 +605,8 @@ class World:
             self.elections += 1
         elif event.startswith("disk full"):
             self.probes[Probe.STORE_FULL if fields["met_by"] == "store" else Probe.DISK_FULL] += 1
-        elif event.startswith("a sync of the log hangs"):
-            self.probes[Probe.SYNC_HANGS] += 1
-        elif event.startswith("the data of this node were restored"):
-            self.probes[Probe.COPY_DOUBTED] += 1
-        elif event.startswith("the damaged store takes no more writes"):
-            self.probes[Probe.STUCK] += 1
-        elif event.startswith("a read error has passed"):
-            self.probes[Probe.READ_ERROR_PASSED] += 1
+        elif probe := _probe_of(event):
+            self.probes[probe] += 1
         elif event.startswith("a peer runs on an older copy"):
             self._check_suspicion(process, fields["peer"])
         elif event.startswith("peer sent what"):
