@@ -348,14 +348,9 @@ class Node:
         if self._embedded or not interval_s:
             handlers[frames.SCAN] = lambda _peer, _note: None  # its peers may scan
             return
-        from kvorum.integrity.scan import Scan  # noqa: PLC0415 - an embedded node must not pay for them
-        from kvorum.integrity.scan_reader import Reader  # noqa: PLC0415
+        from kvorum.integrity.scan_node import create_scan  # noqa: PLC0415 - an embedded node must not pay for it
 
-        reader, file = (
-            Reader(self, self.damage, self._logger),
-            self.directory.pin.route(self.directory.path / layout.SCAN),
-        )
-        self.scan = Scan(interval_s, self.consensus, reader, file, self._wall_ms, self._logger)
+        self.scan = create_scan(self, interval_s, self._wall_ms, self._logger)
         handlers[frames.SCAN] = self.scan.note_received
         if self.scaler is not None:
             self.scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)

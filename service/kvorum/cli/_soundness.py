@@ -13,9 +13,14 @@ if TYPE_CHECKING:
 
 
 def scan_lines(pages: Pages) -> list[str]:
-    """When the last complete scan began; nothing before the first one."""
-    times = [last["time"] for page in pages.values() if (last := page.get("scan", {}).get("last_complete"))]
-    return [f"last complete scan: {max(times)}"] if times else []
+    """When the last complete scan began, and how far a running one has come; nothing before the first one."""
+    scans = [page.get("scan", {}) for page in pages.values()]
+    lines = []
+    if times := [scan["last_complete"]["time"] for scan in scans if scan.get("last_complete")]:
+        lines.append(f"last complete scan: {max(times)}")
+    if shares := [scan["progress"] for scan in scans if scan.get("progress") is not None]:
+        lines.append(f"a scan is running: about {max(shares):.0%} done")
+    return lines
 
 
 def difference_lines(pages: Pages) -> list[str]:

@@ -1,8 +1,10 @@
 """
-Has all nodes check their data once per interval, and compare their hashes (docs/design.md#the-scan).
+Has all nodes check their data once per interval, and compare it piece by piece (docs/design.md#the-scan).
 
-The leader begins a round by naming an index in its note. Each node hashes its state at that index, puts the result into
-its own note, and judges the notes of all. Notes are repeated, so a lost frame or a new leader ends no round.
+Damage in data that nobody reads would else stay hidden until the last good copy is gone. One view for a whole scan
+would keep every table that is replaced meanwhile, so each piece has an index and a view of its own.
+
+The leader puts an order into its note, and gives the next one when all nodes that can read have answered in theirs.
 """
 
 from __future__ import annotations
@@ -10,15 +12,16 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from datetime import UTC, datetime
-from functools import partial
+from itertools import count
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.consensus.base import frames
 from kvorum.core.errors import RemoteError
-from kvorum.integrity.scan_note import Note, Replica, Round
+from kvorum.integrity.scan_note import Note, Order, Step, decode_file, decode_note, encode_file, encode_note
+from kvorum.integrity.scan_state import Round, ScanState
 from kvorum.observe.metrics import gauge
 from kvorum.observe.sickness import describe_difference
+from kvorum.statemachine.upkeep.pieces import END
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -26,169 +29,230 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.consensus.consensus import Consensus
+    from kvorum.core.cluster import Configuration
     from kvorum.core.ids import NodeId
+    from kvorum.integrity.scan_ports import Cluster
     from kvorum.integrity.scan_reader import Reader
     from kvorum.observe.metrics import Metric
 
 REPEAT_S: Final = 5.0
-"""How often a node judges the notes and sends its own, even if nothing has changed."""
+"""How often a node saves its state, and sends its note even if nothing has changed."""
+
+SILENT_S: Final = 4 * REPEAT_S
+"""A peer whose last note is so old takes no part."""
 
 LOOKS_MIN: Final = 300
-"""With a short interval, a node judges the notes more often: so many times per interval."""
+"""With a short interval, a node looks at the time more often: so many times per interval."""
 
 SETTLE_PARTS: Final = 300
 """A node begins no round for one such part of the interval after its start, when its peers may still be starting."""
 
 
+class _Dated(NamedTuple):
+    note: Note
+    at: float
+
+
 class Scan:
-    """The node calls `look` a few times a second."""
+    """The node calls `look` a few times a second. The pieces don't wait for that: each answer drives the next step."""
 
     def __init__(
         self,
         interval_s: float,
-        consensus: Consensus,
+        cluster: Cluster,
         reader: Reader,
         file: Path,
+        *,
+        clock: Callable[[], float],
         wall_ms: Callable[[], int],
         logger: FilteringBoundLogger,
     ) -> None:
         self._interval_s = interval_s
-        self._consensus, self._standing = consensus, consensus.standing
+        self._cluster = cluster
         self._reader = reader
+        reader.on_idle = self._advance
         self._file = file
-        self._wall_ms = wall_ms
+        self._clock, self._wall_ms = clock, wall_ms
         self._logger = logger
         self.on_difference: Callable[[str], None] = lambda _: None
         """Called on the leader with a sentence, again and again while replicas differ."""
         try:
-            self._note = Note.decode(file.read_bytes())
+            self._state = decode_file(file.read_bytes())
         except (OSError, ValueError):
-            self._note = Note(latest=Round(0, 0, wall_ms()))
-        self._began_at = self._moment_of(self._note.latest)
-        self._notes: dict[NodeId, Note] = {}
-        self._on_index: Callable[[], None] = lambda: None
+            self._state = ScanState(Round(0, 0, wall_ms()))
+        self._began_at = self._moment_of(self._state.latest)
+        self._settled_at = clock() + interval_s / SETTLE_PARTS
+        self._given: Order | None = None
+        """The order that this node has given as the leader."""
+        self._serials = count()
+        self._heard: dict[NodeId, _Dated] = {}
+        self._sent: dict[NodeId, _Dated] = {}
         self._look_at = -inf
-        self._sent, self._sent_at = b"", -inf
-        self._saved = b""
+        self._saved: ScanState | None = None
         self._saving: asyncio.Future[None] | None = None
 
     def look(self) -> None:
-        """Judge the notes, begin a round if one is due, and pass the own note on."""
-        standing, now = self._standing, self._consensus.clock()
-        if now < self._look_at or standing.machine is None or standing.stopping:
+        """Do what only the time brings about, and save the state."""
+        now = self._clock()
+        if now < self._look_at or self._cluster.members() is None:
             return
         self._look_at = now + min(REPEAT_S, self._interval_s / LOOKS_MIN)
-        self._compare()
-        if standing.may_serve and self._is_due():
-            # No follower can be past this index when the note arrives: later entries follow on the same link.
-            self._join(Round(self._note.latest.number + 1, standing.machine.last_index, self._wall_ms()))
-        self._note.is_reading, self._note.can_read = self._reader.is_reading, self._reader.obstacle() is None
-        data = self._note.encode()
-        self._send(data, now)
-        if data != self._saved and (self._saving is None or self._saving.done()):
-            self._saving = asyncio.get_running_loop().run_in_executor(None, self._save, data)
+        self._advance()
+        if self._leads and (groups := self.differing_groups()):
+            self.on_difference(describe_difference(groups))
+        if self._state != self._saved and (self._saving is None or self._saving.done()):
+            self._saving = asyncio.get_running_loop().run_in_executor(None, self._save, self._state)
 
     def note_received(self, peer: NodeId, payload: bytes) -> None:
         """A SCAN frame; raises RemoteError if it holds no note."""
         try:
-            note = self._notes[peer] = Note.decode(payload)
+            note = decode_note(payload)
         except ValueError as error:
             msg = f"scan frame does not parse: {error}"
             raise RemoteError(msg) from error
-        if note.latest.number and note.latest > self._note.latest:
-            self._join(note.latest)
-        self._note.complete = max(filter(None, (self._note.complete, note.complete)), default=None)
-        self._compare()
+        self._heard[peer] = _Dated(note, self._clock())
+        self._adopt(self._state.merged(note.state))
+        self._advance()
+        if note.order and note.answer:
+            self._reader.peer_answered(note.order, note.answer)
+
+    def differing_groups(self) -> list[list[NodeId]]:
+        """
+        If replicas differ: the nodes that agree with each other, the largest group first.
+
+        A later piece can split a group. Once a node's store is replaced, all nodes forget its differences.
+        """
+        return [[replica.node_id for replica in group] for group in self._state.groups()]
 
     async def stop(self) -> None:
-        """Wait until nothing uses the data directory any more."""
+        """Save the position, and wait until nothing uses the data directory any more."""
         await self._reader.ended()
         if self._saving is not None:
             await self._saving
+            await asyncio.to_thread(self._save, self._state)
+
+    # --- on every node ---
+
+    @property
+    def _leads(self) -> bool:
+        return self._cluster.leader() == self._reader.replica.node_id
+
+    def _advance(self) -> None:
+        if (members := self._cluster.members()) is None:
+            return
+        self._reader.look(self._state.latest if self._state.incomplete else None)
+        self._adopt(self._state)
+        if self._leads:
+            self._lead(members)
+        else:
+            self._given = None
+            orders = (note.order for note in self._peers_notes() if note.replica.node_id == self._cluster.leader())
+            self._reader.follow(next(orders, None))
+        self._send()
+
+    def _adopt(self, state: ScanState) -> None:
+        if state.latest != self._state.latest:
+            self._began_at = self._moment_of(state.latest)
+        if state.differences and (members := self._cluster.members()) is not None:
+            replicas = [self._reader.replica, *(heard.note.replica for heard in self._heard.values())]
+            state = state.without_replaced(members, replicas)
+        before, self._state = self.differing_groups(), state
+        if (groups := self.differing_groups()) and groups != before:
+            self._logger.error(describe_difference(groups), index=state.latest.applied_index)
 
     def _moment_of(self, scan: Round) -> float:
         """A date in the future counts as one in the past, so that a wrong clock cannot put the next round off."""
-        return self._consensus.clock() - abs(self._wall_ms() - scan.began_ms) / 1000
+        return self._clock() - abs(self._wall_ms() - scan.began_ms) / 1000
 
-    def _peers(self) -> list[NodeId]:
-        """The peers of this very release. Another one may not know the frame, or may hash by other rules."""
-        release = self._consensus.settings.version
-        return [peer for peer, greeting in self._consensus.contacts.greetings.items() if greeting.version == release]
+    def _own_note(self) -> Note:
+        reader = self._reader
+        return Note(self._state, reader.replica, reader.can_read, reader.order, reader.answer)
 
-    def _is_due(self) -> bool:
-        consensus, now = self._consensus, self._consensus.clock()
-        present = consensus.contacts.reachable(now).intersection(self._peers(), self._notes)
-        notes = {peer: self._notes[peer] for peer in present} | {self._standing.node_id: self._note}
-        has_settled = consensus.status.uptime_s >= self._interval_s / SETTLE_PARTS
-        if not has_settled or self._reader.is_reading or any(note.is_reading for note in notes.values()):
-            return False
-        all_can_read = all(voter in notes and notes[voter].can_read for voter in self._standing.members.voters)
-        return now - self._began_at >= self._note.pause_s(self._interval_s, all_can_read=all_can_read)
+    def _peers_notes(self) -> list[Note]:
+        peers, now = self._cluster.peers(), self._clock()
+        return [heard.note for peer, heard in self._heard.items() if peer in peers and now - heard.at < SILENT_S]
 
-    def _join(self, scan: Round) -> None:
-        self._note.latest, self._note.own = scan, None
-        self._began_at = self._moment_of(scan)
-        applier = self._consensus.applier
-        applier.forget_stop(self._on_index)
-        self._on_index = partial(self._read, scan)
-        if self._standing.applied_index < scan.applied_index:
-            applier.stop_at(scan.applied_index, self._on_index)
-        else:
-            self._read(scan)
+    def _send(self) -> None:
+        note, now, data = self._own_note(), self._clock(), b""
+        for peer in self._cluster.peers():
+            sent = self._sent.get(peer)
+            if sent is None or sent.note != note or now >= sent.at + REPEAT_S:
+                data = data or encode_note(note)
+                if self._cluster.send(peer, data):
+                    self._sent[peer] = _Dated(note, now)
 
-    def _read(self, scan: Round) -> None:
-        if self._standing.applied_index == scan.applied_index:
-            self._reader.begin(partial(self._hashed, scan))
-        else:
-            self._logger.info("this node leaves a scan out", reason="it was away when the scan began")
-
-    def _hashed(self, scan: Round, state_hash: str) -> None:
-        if scan == self._note.latest:
-            self._note.own = Replica(self._standing.node_id, self._standing.incarnation, state_hash)
-
-    def _compare(self) -> None:
-        before = self._note.groups()
-        self._note.compare(self._notes.values(), self._standing.members)
-        if groups := self._note.groups():
-            if groups != before:
-                self._logger.error(describe_difference(groups), index=self._note.latest.applied_index)
-            if self._standing.is_leader:
-                self.on_difference(describe_difference(groups))
-
-    def _send(self, data: bytes, now: float) -> None:
-        if data != self._sent or now >= self._sent_at + REPEAT_S:
-            self._sent, self._sent_at = data, now
-            for peer in self._peers():
-                self._consensus.manager.send(peer, frames.SCAN, [data])
-
-    def _save(self, data: bytes) -> None:
-        """Not synced: a note that a power cut destroys delays a scan by one interval at most."""
+    def _save(self, state: ScanState) -> None:
+        """Not synced: a file that a power cut destroys delays a scan by one interval at most."""
         draft = self._file.with_suffix(".new")
         with contextlib.suppress(OSError):
-            draft.write_bytes(data)
+            draft.write_bytes(encode_file(state))
             draft.replace(self._file)
-            self._saved = data
+            self._saved = state
+
+    # --- on the leader ---
+
+    def _lead(self, members: Configuration) -> None:
+        """Give orders until one needs time."""
+        while True:
+            before, self._given = self._given, self._next_order(members)
+            self._reader.follow(self._given)
+            if self._given == before:
+                return
+
+    def _next_order(self, members: Configuration) -> Order | None:
+        notes = [
+            note
+            for note in (self._own_note(), *self._peers_notes())
+            if note.can_read and members.seats(note.replica.node_id, note.replica.incarnation)
+        ]
+        order = self._given
+        if order is None or order.scan != self._state.latest:
+            return self._next_piece(notes, members)
+        if any(note.order != order or note.answer is None for note in notes):
+            return order
+        if order.step == Step.PREPARE:
+            # No follower can be past this index when the note arrives: later entries follow on the same link.
+            return order._replace(step=Step.READ, applied_index=self._cluster.last_index())
+        if results := {note.replica: note.answer for note in notes if note.answer and note.answer.key}:
+            end = min(answer.key for answer in results.values())
+            if order.step == Step.READ:
+                return order._replace(step=Step.HASH, end=end)
+            hashes = {replica: answer.piece_hash for replica, answer in results.items()}
+            self._adopt(self._state.with_piece(order.begin, end, hashes, members.voters))
+        return self._next_piece(notes, members)
+
+    def _next_piece(self, notes: list[Note], members: Configuration) -> Order | None:
+        """Once all voters can read, go back to the first piece that one of them has missed."""
+        has_all_voters = {note.replica.node_id for note in notes}.issuperset(members.voters)
+        begin = self._state.compared if has_all_voters else self._state.visited
+        if notes and begin < END:
+            return Order(self._state.latest, next(self._serials), Step.PREPARE, begin)
+        if self._clock() < max(self._settled_at, self._began_at + self._interval_s):
+            return None
+        self._adopt(self._state.with_new_round(self._cluster.last_index(), self._wall_ms()))
+        return Order(self._state.latest, next(self._serials), Step.PREPARE, b"")
+
+    # --- reports ---
 
     def status(self) -> dict[str, object]:
         """For the status page."""
-        note, last = self._note, None
-        if (scan := note.complete) is not None:
+        last, progress = None, self._reader.progress
+        if (scan := self._state.complete) is not None:
             when = datetime.fromtimestamp(scan.began_ms / 1000, UTC).isoformat(timespec="seconds")
             last = {"time": when, "time_ms": scan.began_ms, "index": scan.applied_index}
-        figures = {"running": self._reader.is_reading, "incomplete": note.incomplete}
-        return {"scan": {"last_complete": last, **figures, "differing_groups": note.groups()}}
+        figures = {"running": progress is not None, "progress": progress, "incomplete": self._state.incomplete}
+        return {"scan": {"last_complete": last, **figures, "differing_groups": self.differing_groups()}}
 
     def metrics(self) -> Iterable[Metric]:
         """The figures of `status`."""
-        note = self._note
+        state, progress = self._state, self._reader.progress
         text = "When the last scan began that every voter has finished. 0 if there was none."
-        yield gauge(
-            "kvorum_scan_complete_timestamp_seconds", text, note.complete.began_ms / 1000 if note.complete else 0
-        )
+        began_s = state.complete.began_ms / 1000 if state.complete else 0
+        yield gauge("kvorum_scan_complete_timestamp_seconds", text, began_s)
         text = "Scans that have begun since the last complete one, including a scan that is under way."
-        yield gauge("kvorum_scan_incomplete", text, note.incomplete)
-        yield gauge("kvorum_scan_running", "1 while this node reads its data for a scan.", self._reader.is_reading)
-        yield gauge(
-            "kvorum_scan_replicas_differ", "1 if a scan has found members with different data.", bool(note.unequal)
-        )
+        yield gauge("kvorum_scan_incomplete", text, state.incomplete)
+        yield gauge("kvorum_scan_running", "1 while this node reads its data for a scan.", progress is not None)
+        text = "The estimated share of this node's store that the running scan has passed. 0 while none runs."
+        yield gauge("kvorum_scan_progress_ratio", text, progress or 0)
+        text = "1 if a scan has found members with different data."
+        yield gauge("kvorum_scan_replicas_differ", text, bool(state.differences))

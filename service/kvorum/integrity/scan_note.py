@@ -1,118 +1,146 @@
-"""What a node knows of the cluster's scans. The node keeps this note in a file, and sends it to its peers."""
+"""
+The note that a node sends to its peers about the scan, and the file ``scan``.
+
+Both are a checksum and JSON. Without the checksum, a flipped bit could look like a replica that differs.
+"""
 
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple, Self
+from contextlib import contextmanager
+from enum import StrEnum
+from typing import TYPE_CHECKING, Any, NamedTuple
 from zlib import crc32
 
+from kvorum.integrity.scan_state import UNNAMED_STORE, Replica, Round, ScanState, differences_among
+from kvorum.statemachine.upkeep.pieces import END
+
 if TYPE_CHECKING:
-    from collections.abc import Iterable
-
-    from kvorum.core.cluster import Configuration
-
-RETRY_PARTS: Final = 8
-"""An incomplete scan is repeated after one such part of the interval."""
+    from collections.abc import Iterator
 
 
-class Round(NamedTuple):
-    """One scan of the cluster. Later rounds compare as greater, whatever the clocks say."""
+class Step(StrEnum):
+    """What all nodes do for one piece, in this order. Only `READ` holds a view."""
 
-    number: int
-    """0 is no scan, but the moment from which the first interval counts."""
-    applied_index: int
-    began_ms: int
-
-
-class Replica(NamedTuple):
-    """The hash of one data directory."""
-
-    node_id: int
-    incarnation: int
-    state_hash: str
+    PREPARE = "prepare"
+    """Fetch the tables at `Order.begin` from the disk."""
+    READ = "read"
+    """Read rows at `Order.applied_index`, and answer with the key that was reached."""
+    HASH = "hash"
+    """Answer with the hash up to `Order.end`, and with the key at which the next piece may begin."""
 
 
-@dataclass
-class Note:
-    """See the module text."""
+class Order(NamedTuple):
+    """What the leader asks of all nodes."""
 
-    latest: Round
-    own: Replica | None = None
-    """This node's result of the latest round."""
-    complete: Round | None = None
-    """The last round in which every voter had a result."""
-    unequal: list[Replica] = field(default_factory=list)
-    """The results of the last round in which they differed. A complete round with equal results clears them."""
-    is_reading: bool = False
-    can_read: bool = False
+    scan: Round
+    serial: int
+    """Tells a repeated piece from the attempt before."""
+    step: Step
+    begin: bytes
+    applied_index: int = 0
+    end: bytes = b""
 
-    def encode(self) -> bytes:
-        """A checksum and JSON. Without the checksum, a flipped bit could look like a replica that differs."""
-        text = json.dumps(vars(self)).encode()
-        return b"%08x %s" % (crc32(text), text)
 
-    @classmethod
-    def decode(cls, data: bytes) -> Self:
-        """Raises ValueError unless `encode` has made the data."""
-        checksum, _, text = data.partition(b" ")
-        if int(checksum, 16) != crc32(text):
-            msg = "its checksum is wrong"
-            raise ValueError(msg)
-        try:
-            found = json.loads(text)
-            return cls(
-                _round(*found["latest"]),
-                _replica(*found["own"]) if found["own"] else None,
-                _round(*found["complete"]) if found["complete"] else None,
-                [_replica(*each) for each in found["unequal"]],
-                bool(found["is_reading"]),
-                bool(found["can_read"]),
-            )
-        except (KeyError, TypeError, OverflowError, RecursionError) as error:
-            msg = f"it has another form: {error!r}"
-            raise ValueError(msg) from error
+class Answer(NamedTuple):
+    """A node has finished a step. An answer without a key has no result."""
 
-    @property
-    def incomplete(self) -> int:
-        """How many rounds have begun since the last complete one."""
-        return self.latest.number - (self.complete.number if self.complete else 0)
+    key: bytes = b""
+    piece_hash: str = ""
 
-    def pause_s(self, interval_s: float, *, all_can_read: bool) -> float:
-        """The time from the latest round to the next one."""
-        return interval_s / RETRY_PARTS if self.incomplete and all_can_read else interval_s
 
-    def compare(self, others: Iterable[Note], members: Configuration) -> None:
-        """Judge the results of the latest round. A data directory that has left the cluster does not count."""
-        results = _seated((note.own for note in (self, *others) if note.own and note.latest == self.latest), members)
-        is_complete = set(members.voters) <= {replica.node_id for replica in results}
-        if is_complete:
-            self.complete = self.latest
-        earlier = _seated(self.unequal, members)
-        says_as_much = _differ(results) and len(results) >= len(earlier)
-        if not (is_complete or says_as_much):
-            results = earlier
-        self.unequal = results if _differ(results) else []
+class Note(NamedTuple):
+    """All that a node has to say. A note replaces the one before, so repeating it makes up for any lost frame."""
 
-    def groups(self) -> list[list[int]]:
-        """If replicas differ: the nodes that agree with each other, the largest group first."""
-        by_hash: dict[str, list[int]] = {}
-        for replica in self.unequal:
-            by_hash.setdefault(replica.state_hash, []).append(replica.node_id)
-        return sorted(by_hash.values(), key=len, reverse=True)
+    state: ScanState
+    replica: Replica
+    can_read: bool
+    order: Order | None
+    """The order that the node follows. The leader gives an order by following it."""
+    answer: Answer | None
+
+
+def encode_note(note: Note) -> bytes:
+    """The payload of a SCAN frame."""
+    return _sealed(note._asdict() | {"state": _state_fields(note.state)})
+
+
+def decode_note(data: bytes) -> Note:
+    """Raises ValueError unless `encode_note` has made the data."""
+    with _unsealed(data) as found:
+        order = _order(*found["order"]) if found["order"] else None
+        answer = _answer(*found["answer"]) if found["answer"] else None
+        return Note(_state(found["state"]), _replica(*found["replica"]), bool(found["can_read"]), order, answer)
+
+
+def encode_file(state: ScanState) -> bytes:
+    """The file also has the fields of 0.10.0, so a downgrade keeps the schedule and the differences."""
+    unequal = [
+        (replica.node_id, replica.incarnation, f"group {number}")
+        for number, group in enumerate(state.groups())
+        for replica in group
+    ]
+    return _sealed(_state_fields(state) | {"own": None, "unequal": unequal, "is_reading": False, "can_read": False})
+
+
+def decode_file(data: bytes) -> ScanState:
+    """Raises ValueError unless `encode_file` or 0.10.0 has made the data."""
+    with _unsealed(data) as found:
+        return _state(found) if "compared" in found else _state_without_pieces(found)
+
+
+def _sealed(fields: dict[str, Any]) -> bytes:
+    text = json.dumps(fields, default=bytes.hex).encode()
+    return b"%08x %s" % (crc32(text), text)
+
+
+@contextmanager
+def _unsealed(data: bytes) -> Iterator[Any]:
+    checksum, _, text = data.partition(b" ")
+    if int(checksum, 16) != crc32(text):
+        msg = "its checksum is wrong"
+        raise ValueError(msg)
+    try:
+        yield json.loads(text)
+    except (KeyError, TypeError, OverflowError, RecursionError) as error:
+        msg = f"it has another form: {error!r}"
+        raise ValueError(msg) from error
+
+
+def _state_fields(state: ScanState) -> dict[str, Any]:
+    return vars(state) | {"differences": list(state.differences.items())}
+
+
+def _state(found: dict[str, Any]) -> ScanState:
+    latest, complete = _rounds(found)
+    differences = {(_replica(*one), _replica(*other)): int(number) for (one, other), number in found["differences"]}
+    return ScanState(latest, bytes.fromhex(found["compared"]), bytes.fromhex(found["visited"]), complete, differences)
+
+
+def _state_without_pieces(found: dict[str, Any]) -> ScanState:
+    """An incomplete round of 0.10.0 is repeated once all voters can take part."""
+    latest, complete = _rounds(found)
+    complete_number = complete.number if complete else 0
+    hashes = {_replica(node_id, incarnation, UNNAMED_STORE): text for node_id, incarnation, text in found["unequal"]}
+    compared = END if latest.number == complete_number else b""
+    return ScanState(latest, compared, END, complete, differences_among(hashes, complete_number))
+
+
+def _rounds(found: dict[str, Any]) -> tuple[Round, Round | None]:
+    return _round(*found["latest"]), _round(*found["complete"]) if found["complete"] else None
 
 
 def _round(number: int, applied_index: int, began_ms: int) -> Round:
     return Round(int(number), int(applied_index), int(began_ms))
 
 
-def _replica(node_id: int, incarnation: int, state_hash: str) -> Replica:
-    return Replica(int(node_id), int(incarnation), str(state_hash))
+def _replica(node_id: int, incarnation: int, store: str) -> Replica:
+    return Replica(int(node_id), int(incarnation), str(store))
 
 
-def _seated(replicas: Iterable[Replica], members: Configuration) -> list[Replica]:
-    return sorted(replica for replica in replicas if members.seats(replica.node_id, replica.incarnation))
+def _order(scan: list[int], serial: int, step: str, begin: str, applied_index: int, end: str) -> Order:
+    return Order(_round(*scan), int(serial), Step(step), bytes.fromhex(begin), int(applied_index), bytes.fromhex(end))
 
 
-def _differ(replicas: Iterable[Replica]) -> bool:
-    return len({replica.state_hash for replica in replicas}) > 1
+def _answer(key: str, piece_hash: str) -> Answer:
+    return Answer(bytes.fromhex(key), str(piece_hash))

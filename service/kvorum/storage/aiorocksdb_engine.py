@@ -249,6 +249,9 @@ class AiorocksdbEngine:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
         return IteratorView(_Cursor(self._database), self._path)
 
+    def empty_cache(self) -> None:
+        """The package cannot do that."""
+
     def uncached_snapshot(self) -> View:
         """As `snapshot`: the package cannot go past the cache."""
         return self.snapshot()
@@ -288,10 +291,14 @@ class AiorocksdbEngine:
         """The last key and the size of each table in use."""
         return list(_Tables(self._database.native).file_ends())
 
+    def property_text(self, name: str) -> str | None:
+        """A property of RocksDB; from any thread."""
+        database = self._database  # Safety: keeps RocksDB open while another thread closes the engine
+        return str(_Tables(database.native).text(name))
+
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""
-        database = self._database  # Safety: keeps RocksDB open while another thread closes the engine
-        return table_sizes(_Tables(database.native).text)
+        return table_sizes(self.property_text)
 
     def copy_to(self, path: Path) -> None:
         """

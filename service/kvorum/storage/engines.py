@@ -40,12 +40,20 @@ class Engine(StorageEngine, Protocol):
         """The last key and the size of each table in use."""
         ...
 
+    def property_text(self, name: str) -> str | None:
+        """A property of RocksDB; from any thread."""
+        ...
+
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""
         ...
 
     def uncached_snapshot(self) -> View:
-        """As `snapshot`, but it reads from the files and fills no cache, if the binding allows that."""
+        """As `snapshot`, but it fills no cache, if the binding allows that."""
+        ...
+
+    def empty_cache(self) -> None:
+        """Have the next read of each block go to its file, if the binding allows that."""
         ...
 
     def copy_to(self, path: Path) -> None:

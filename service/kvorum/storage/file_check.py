@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.engines import Engine
     from kvorum.storage.staging import StagedStores
+    from kvorum.storage.table_spans import TableSpan
     from kvorum.storage.wal.segmented_log import SegmentedLog
     from kvorum.storage.wal.segments import Segment
 
@@ -38,6 +39,10 @@ TABLE_STEP_BYTES: Final = 1024 * 1024
 """A step in a table can be longer, because its one read does not hold the interpreter lock."""
 PAGE_BYTES: Final = 4096
 """What a step counts for a small read."""
+ADVICE_BYTES: Final = 128 * 1024
+"""Linux cuts a request to read ahead down to the device's window, which has this size by default."""
+INDEX_PARTS: Final = 16
+"""The index and the filter lie in the last of so many parts of a table, unless its rows are tiny or its keys huge."""
 
 _TABLE_MAGIC: Final = (0x88E241B785F4CFF7).to_bytes(8, "little")
 """The last bytes of every table."""
@@ -50,14 +55,14 @@ def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLo
     """
     Check the files in small steps, each of which blocks and yields the number of bytes that it has read.
 
-    Any thread may take a step. A table is fetched from the disk anew, but only its size and its end are checked:
-    reading the rows afterwards does the rest.
+    Any thread may take a step. Of a table, only the size and the end are checked: `fetch_table` and reading the rows
+    do the rest.
 
     Args:
         directory: Of the node.
         stores: Its store.
         log: Its log.
-        only: A `Finding.file`. All other files are left out.
+        only: A `Finding.file`. This file is read whole from the disk, even a table. All other files are left out.
 
     Raises:
         DamagedDataError: A file is missing, unreadable or wrong.
@@ -70,7 +75,7 @@ def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLo
                 directory.read_again(name)
     yield PAGE_BYTES
     engine = cast("Engine", stores.engine)
-    store = Path(explained(str(engine.path))).name  # during an install, the directory names the next store already
+    store = _store_name(engine)
 
     def is_current() -> bool:
         return stores.engine is engine
@@ -82,6 +87,30 @@ def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLo
         if only in ("", name := f"{LOG}/{segment.path.name}"):
             steps = _check_file(directory, name, partial(_read_segment, segment))
             yield from _while_needed(steps, partial(log.keeps, segment))
+
+
+def fetch_table(directory: DataDirectory, stores: StagedStores, table: TableSpan, *, anew: bool) -> _Steps:
+    """
+    Bring a table into the page cache, in steps and with errors like those of `check_files`.
+
+    With ``anew``, the whole table comes from the disk. A table that the store has given up is no error.
+    """
+    engine = cast("Engine", stores.engine)
+    name = _table_name(_store_name(engine), table.number)
+    try:
+        yield from _check_file(directory, name, partial(_fetch_table, table.size, anew=anew))
+    except DamagedDataError:
+        if stores.engine is engine and engine.table_sizes().get(table.number) == table.size:
+            raise
+
+
+def _store_name(engine: Engine) -> str:
+    """During an install, the directory names the next store already."""
+    return Path(explained(str(engine.path))).name
+
+
+def _table_name(store: str, number: int) -> str:
+    return f"{store}/{number:06d}{TABLE_SUFFIX}"
 
 
 def _while_needed(steps: _Steps, is_needed: Callable[[], bool]) -> _Steps:
@@ -136,10 +165,10 @@ def _check_tables(directory: DataDirectory, store: str, engine: Engine, only: st
     sizes = engine.table_sizes()
     while sizes:
         number, size = sizes.popitem()
-        if only not in ("", name := f"{store}/{number:06d}{TABLE_SUFFIX}"):
+        if only not in ("", name := _table_name(store, number)):
             continue
         try:
-            yield from _check_file(directory, name, partial(_read_table, size))
+            yield from _check_file(directory, name, partial(_read_table if only else _check_table_end, size))
         except DamagedDataError:
             live = engine.table_sizes()
             if number in live:
@@ -166,14 +195,43 @@ def _read_blocks(reader: ManifestReader, file: BinaryIO) -> _Steps:
 
 
 def _read_table(size: int, file: BinaryIO) -> _Steps:
+    _drop_from_cache(file, size)
+    yield from _read_table_from(0, size, file)
+
+
+def _fetch_table(size: int, file: BinaryIO, *, anew: bool) -> _Steps:
+    """
+    Linux counts a page that was read twice into the working set. So the rows are only asked for, and not read.
+
+    The end of the table is read, because RocksDB keeps the index and the filter in memory, and would meet no error.
+    """
+    if anew:
+        _drop_from_cache(file, size)
+    rows_end = size - size // INDEX_PARTS if hasattr(os, "posix_fadvise") else 0
+    for begin in range(0, rows_end, TABLE_STEP_BYTES):
+        if not os.fstat(file.fileno()).st_nlink:
+            break  # a compaction has replaced the table, and this descriptor holds its space
+        end = min(begin + TABLE_STEP_BYTES, rows_end)
+        for offset in range(begin, end, ADVICE_BYTES):
+            os.posix_fadvise(file.fileno(), offset, ADVICE_BYTES, os.POSIX_FADV_WILLNEED)
+        os.pread(file.fileno(), 1, end - 1)  # waits for the disk
+        yield end - begin
+    yield from _read_table_from(rows_end, size, file)
+
+
+def _read_table_from(offset: int, size: int, file: BinaryIO) -> _Steps:
+    file.seek(offset)
+    buffer = bytearray(TABLE_STEP_BYTES)
+    while read_bytes := os.readv(file.fileno(), [buffer]):
+        yield read_bytes
+    yield from _check_table_end(size, file)
+
+
+def _check_table_end(size: int, file: BinaryIO) -> _Steps:
     found = os.fstat(file.fileno()).st_size
     if found != size:
         msg = f"it has {found} bytes instead of {size}"
         raise ValueError(msg)
-    _drop_from_cache(file, size)
-    buffer = bytearray(TABLE_STEP_BYTES)
-    while read_bytes := os.readv(file.fileno(), [buffer]):
-        yield read_bytes
     file.seek(size - len(_TABLE_MAGIC))
     if file.read() != _TABLE_MAGIC:
         msg = "it does not end like a table"

@@ -296,12 +296,16 @@ class RocksdictEngine:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
         return IteratorView(self._database.iter(self._view_options), self._path)
 
-    def uncached_snapshot(self) -> View:
-        """As `snapshot`, but it reads from the files. No read can go past the block cache, so the cache is emptied."""
+    def empty_cache(self) -> None:
+        """Have the next read of each block go to its file. No read can go past the block cache."""
         self._cache.set_capacity(0)
         self._cache.set_capacity(self._cache_bytes)
+
+    def uncached_snapshot(self) -> View:
+        """As `snapshot`, but it fills no cache."""
         once = ReadOptions()
         once.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
+        once.set_background_purge_on_iterator_cleanup(True)
         return IteratorView(self._database.iter(once), self._path)
 
     def flush(self) -> None:
@@ -339,6 +343,10 @@ class RocksdictEngine:
     def table_ends(self) -> list[tuple[bytes, int]]:
         """The last key and the size of each table in use."""
         return self._tables.file_ends()
+
+    def property_text(self, name: str) -> str | None:
+        """A property of RocksDB; from any thread."""
+        return self._database.property_value(name)
 
     def table_sizes(self) -> dict[int, int]:
         """The size of each table in use, by the table's number; from any thread."""

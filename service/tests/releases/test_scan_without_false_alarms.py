@@ -4,16 +4,24 @@ import asyncio
 import contextlib
 import itertools
 import shutil
+import sys
+import time
 
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.releases.released import NINTH, TODAY
+from tests.releases.released import NINTH, TENTH
 from tests.support.damage import fill, next_scan, scan_of
 from tests.support.harness import ask, newcomers, voters
 from tests.support.waiting import PATIENCE_S, eventually
 
 ALARMS = ("differs from", "is damaged", "scan of this node has failed", "dropped a frame")
+OFTEN = {"KVORUM_SCAN__INTERVAL_SECONDS": "1"}
+IN_SMALL_PIECES = [
+    sys.executable,
+    "-c",
+    "import kvorum.statemachine.upkeep.pieces as p, kvorum.cli; p.MEMORY_BYTES_MAX = 10_000; kvorum.cli.main()",
+]
 
 
 @contextlib.asynccontextmanager
@@ -39,19 +47,21 @@ async def churning(cluster):
 
 
 def start_scanning(node):
-    node.program = TODAY.program
-    node.environment = {"KVORUM_SCAN__INTERVAL_SECONDS": "1"}
+    node.program, node.environment = IN_SMALL_PIECES, dict(OFTEN)
     node.start()
 
 
 async def upgrade(cluster):
     for number, node in enumerate(cluster.nodes):
         assert await asyncio.to_thread(node.stop) == 0
+        if number == 0:
+            mixed_since_ms = time.time() * 1000
         start_scanning(node)
         await cluster.ready()
         if number == 1:
             await eventually(lambda: leads_two_scans(cluster), "scans beside an old node")
-            assert scan_of(node)["last_complete"] is None
+            await eventually(lambda node=node: "has scanned its data" in node.last_words, "a check of its own data")
+            assert (scan_of(node)["last_complete"] or {}).get("time_ms", 0) < mixed_since_ms
 
 
 async def leads_two_scans(cluster):
@@ -102,14 +112,17 @@ async def remove_member(cluster):
 
 @pytest.mark.extended
 @pytest.mark.timeout(900)
-async def test_scans_complete_and_raise_no_false_alarm(make_cluster):
-    """After each event, a new scan is complete on all nodes."""
+@pytest.mark.parametrize("release", [NINTH, TENTH], ids=["0.9.0", "0.10.0"])
+async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
+    """After each event, a new scan is complete on all nodes. 0.9.0 knows no scan, and 0.10.0 no pieces."""
     settings = "[mvcc]\nretention_seconds = 2\n[consensus]\nelection_timeout_ms = 3000\n"
     cluster = make_cluster(3, settings)
     for node in cluster.nodes:
-        node.program = NINTH.program
+        node.program, node.environment = release.program, dict(OFTEN) if release is TENTH else {}
     await cluster.serve()
     await fill(cluster)
+    if release is TENTH:
+        await next_scan(cluster.nodes)
 
     async with churning(cluster):
         for event in (upgrade, kill_leader, install_snapshot, kill_all, empty_a_node, add_member, remove_member):
@@ -119,3 +132,22 @@ async def test_scans_complete_and_raise_no_false_alarm(make_cluster):
     assert cluster.nodes[0].metrics()["kvorum_backend_swept_rows_total"] > 0
     lines = [line for node in cluster.nodes for line in node.text.splitlines()]
     assert [line for line in lines if any(alarm in line for alarm in ALARMS)] == []
+
+
+@pytest.mark.extended
+async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster):
+    """Each release shows the scan that the other one has made."""
+    cluster = make_cluster(1, "[http]\nenabled = true\n").alone()
+    (node,) = cluster.nodes
+    for writer, reader in ((TENTH.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, TENTH.program)):
+        began_ms = time.time() * 1000
+        node.program, node.environment = writer, dict(OFTEN)
+        await cluster.serve()
+        await next_scan([node])
+        await next_scan([node])
+        assert await asyncio.to_thread(node.stop) == 0
+
+        node.program, node.environment = reader, {}
+        await cluster.serve()
+        assert scan_of(node)["last_complete"]["time_ms"] > began_ms
+        assert await asyncio.to_thread(node.stop) == 0

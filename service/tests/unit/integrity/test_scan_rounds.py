@@ -1,137 +1,171 @@
-"""When scans begin, and how their results are judged."""
+"""When scans begin, and how they go on through restarts, elections and nodes that cannot take part."""
 
-from types import SimpleNamespace
+from itertools import count
+from math import inf
 
 import pytest
-import structlog
 
-from kvorum.consensus.base.contacts import Contacts
-from kvorum.core.cluster import Configuration, Member
-from kvorum.integrity.scan import Scan
-from kvorum.integrity.scan_note import Note, Replica, Round
+from kvorum.integrity import scan_walk
+from kvorum.integrity.scan import REPEAT_S
+from kvorum.integrity.scan_reader import STALLED_S
+from kvorum.statemachine.upkeep import pieces
+from kvorum.storage.table_spans import TableSpan
+from tests.unit.integrity.scanning_nodes import DAY_S, HOUR_S, KEYS, Cluster, Store
 
-HOUR_S = 3600
-FIRST, SECOND = Round(1, 100, 5000), Round(2, 200, 1000)
-
-
-def members(*incarnations):
-    return Configuration.of(Member(n, f"h{n}:9090", f"h{n}:7090", incarnation=i) for n, i in enumerate(incarnations))
+PIECES = 9
+"""Of three rows each, and the rest."""
 
 
-def notes(hashes, scan=FIRST):
-    """One letter for each node's hash, or a dash if the node has none."""
-    return [Note(latest=scan, own=None if each == "-" else Replica(n, 1, each)) for n, each in enumerate(hashes)]
+@pytest.fixture(autouse=True)
+def small_pieces(monkeypatch):
+    monkeypatch.setattr(pieces, "MEMORY_BYTES_MAX", 350)
+    monkeypatch.setattr(scan_walk, "PAUSE_FACTOR", 0)
+    monkeypatch.setattr(scan_walk, "VIEW_S", inf)
 
 
-@pytest.mark.parametrize(
-    ("hashes", "is_complete", "groups"),
-    [
-        ("aaa", True, []),
-        ("aa-", False, []),
-        ("baa", True, [[1, 2], [0]]),
-        ("-ab", False, [[1], [2]]),
-        ("abc", True, [[0], [1], [2]]),
-    ],
-)
-def test_results_are_compared(hashes, is_complete, groups):
-    """A missing result is neither a difference nor a success."""
-    own, *others = notes(hashes)
-    own.compare(others, members(1, 1, 1))
-    assert (own.complete == FIRST, own.groups()) == (is_complete, groups)
+@pytest.fixture
+async def cluster(tmp_path):
+    cluster = Cluster(tmp_path)
+    yield cluster
+    for node in cluster.running:
+        await node.stop()
 
 
-def test_results_of_another_round_or_a_replaced_directory_do_not_count():
-    """Their hashes are those of other states."""
-    own, _, replaced = notes("a-b")
-    own.compare([notes("-c", SECOND)[1], replaced], members(1, 1, 2))
-    assert (own.complete, own.groups()) == (None, [])
+async def test_scan_needs_no_timer_between_its_pieces(cluster):
+    """It empties the cache once, and leaves no view."""
+    await cluster.after(DAY_S)
+    assert all(cluster.statuses("last_complete"))
+    assert (cluster.statuses("differing_groups"), cluster.statuses("running")) == ([[]] * 3, [False] * 3)
+    assert [(node.pieces, node.emptied, len(node.views)) for node in cluster.nodes] == [(PIECES, 1, 0)] * 3
 
 
-@pytest.mark.parametrize(
-    ("hashes", "incarnation", "stays"), [("cc-", 1, True), ("c-d", 1, True), ("ccc", 1, False), ("---", 2, False)]
-)
-def test_difference_stays_until_a_complete_scan_or_a_new_volume(hashes, incarnation, stays):
-    """A scan that lacks a node neither ends nor shortens the report."""
-    before, *others = notes("aab")
-    before.compare(others, members(1, 1, 1))
-    own, *others = notes(hashes, SECOND)
-    own.unequal = Note.decode(before.encode()).unequal
-    own.compare(others, members(1, 1, incarnation))
-    assert own.groups() == ([[0, 1], [2]] if stays else [])
+@pytest.mark.parametrize(("odd", "groups"), [(0, [[1, 2], [0]]), (2, [[0, 1], [2]])])
+@pytest.mark.parametrize("key", [*KEYS[:4], KEYS[-1]])
+async def test_missing_key_is_found_anywhere_in_a_piece(cluster, key, odd, groups):
+    """The leader's rows count no more than a follower's."""
+    cluster.nodes[odd].lose(key)
+    await cluster.after(DAY_S)
+    assert cluster.statuses("differing_groups") == [groups] * 3
 
 
-def test_note_with_a_flipped_bit_is_refused():
-    """A changed hash would be a false alarm."""
-    with pytest.raises(ValueError, match="checksum"):
-        Note.decode(notes("b")[0].encode().replace(b'"b"', b'"c"'))
+async def test_replaced_store_is_forgotten_on_all_nodes(cluster):
+    """Also on a node that was down meanwhile, and still has the difference in its file."""
+    _, away, odd = cluster.nodes
+    odd.lose(KEYS[5])
+    await cluster.after(DAY_S)
+    await away.stop()
+    odd.store, odd.store_name = Store(), "state.1"
+    await cluster.after(REPEAT_S)
+    away.start()
+    assert cluster.statuses("differing_groups") == [[], [[0, 1], [2]], []]
+    await cluster.after(REPEAT_S)
+    assert cluster.statuses("differing_groups") == [[]] * 3
 
 
-class LoneNode:
-    """Stands for the consensus and the reader of a single node, so that days can pass in steps of an hour."""
+@pytest.mark.parametrize("restarted", [[0], [2], [0, 1, 2]], ids=["leader", "follower", "all"])
+async def test_scan_goes_on_where_a_node_has_left(cluster, restarted):
+    """The other nodes check their data meanwhile. The missing key lies in what the node has missed."""
+    nodes = [cluster.nodes[number] for number in restarted]
+    nodes[-1].lose(KEYS[-1])
+    await cluster.after(DAY_S, until=lambda: nodes[0].pieces == 4)
+    for node in nodes:
+        await node.stop()
+    await cluster.after(REPEAT_S)
+    assert all(node.pieces >= PIECES and node.status["incomplete"] == 1 for node in cluster.running)
 
-    is_reading = False
+    for node in nodes:
+        node.start()
+    await cluster.after(REPEAT_S)
+    assert cluster.statuses("incomplete") == [0] * 3
+    assert all(cluster.statuses("differing_groups"))
+    assert nodes[0].pieces == PIECES + 1
 
-    def __init__(self, file):
-        self.file, self.hour, self.clock_error_s, self.scans, self.finishes = file, 0, 0, [], True
-        self.standing = SimpleNamespace(
-            node_id=0, incarnation=1, members=members(1), stopping=False, may_serve=True, applied_index=7
-        )
-        self.standing.machine = SimpleNamespace(last_index=7)
-        self.contacts, self.settings = Contacts(0, 2, 0), SimpleNamespace(version="1")
-        self.applier = SimpleNamespace(forget_stop=lambda _: None)
 
-    def clock(self):
-        return self.status.uptime_s
+@pytest.mark.parametrize("number", [0, 1])
+async def test_damaged_node_keeps_no_peer_from_scanning_and_takes_part_again(cluster, number):
+    """Each day counts for the alert."""
+    cluster.nodes[number].hindrance = "its data is damaged"
+    for day in (1, 2):
+        await cluster.after(DAY_S)
+        assert (cluster.statuses("incomplete"), cluster.nodes[2].pieces) == ([day] * 3, day * PIECES)
+    cluster.nodes[number].hindrance = None
+    await cluster.after(REPEAT_S)
+    assert cluster.statuses("incomplete") == [0] * 3
 
-    def wall_ms(self):
-        return 1000 * (self.hour * HOUR_S + self.clock_error_s)
 
-    def obstacle(self):
-        return None
+@pytest.mark.parametrize("trouble", ["lags", "fails", "is past each index"])
+async def test_node_without_results_stays_out_for_hours(cluster, trouble):
+    """Its peers neither hold a view while they wait, nor repeat one piece for ever."""
+    leader, node, _ = cluster.nodes
+    node.lags, node.failure = trouble == "lags", OSError("too many open files") if trouble == "fails" else None
+    if trouble == "is past each index":
+        node.applied_index = lambda: inf
+    await cluster.after(DAY_S)
+    assert not leader.views
+    await cluster.after(STALLED_S + 1)
+    assert (leader.pieces >= PIECES, leader.status["incomplete"], leader.status["running"]) == (True, 1, False)
 
-    def begin(self, on_hash):
-        self.scans.append(self.hour)
-        if self.finishes:
-            on_hash("a")
+    node.lags, node.failure = False, None
+    vars(node).pop("applied_index", None)
+    await cluster.after(3 * HOUR_S)
+    assert cluster.statuses("incomplete") == [0] * 3
 
-    async def ended(self):
-        pass
 
-    async def live(self, hours):
-        """One process, from its start to its end."""
-        self.status = SimpleNamespace(uptime_s=0)
-        scan = Scan(24 * HOUR_S, self, self, self.file, self.wall_ms, structlog.get_logger())
-        for _ in range(hours):
-            self.hour += 1
-            self.status.uptime_s += HOUR_S
-            scan.look()
-            await scan.stop()
+@pytest.mark.parametrize("reason", ["compactions", "time"])
+async def test_view_goes_after_one_slice_and_the_scan_still_ends(cluster, monkeypatch, reason):
+    """A slice has one row here."""
+    monkeypatch.setattr(scan_walk, "SLICE_S", 0)
+    if reason == "time":
+        monkeypatch.setattr(scan_walk, "VIEW_S", 0)
+    else:
+        cluster.nodes[1].table_bytes = count().__next__
+    await cluster.after(DAY_S)
+    assert cluster.nodes[1].pieces >= 2 * len(KEYS)
+    assert (cluster.statuses("incomplete"), cluster.statuses("differing_groups")) == ([0] * 3, [[]] * 3)
+
+
+async def test_each_table_is_fetched_once_and_without_a_view(cluster, monkeypatch):
+    """The progress rises meanwhile."""
+    monkeypatch.setattr(scan_walk, "AHEAD_BYTES", 1)
+    node, fetched, shares = cluster.nodes[1], [], []
+    keys = [key for key, _ in node.store.engine.iterate(b"", pieces.END)]
+    tables = [TableSpan(keys[n], keys[n + 3], n, 100) for n in range(0, len(keys) - 3, 4)]
+
+    def fetch(table, *, anew):
+        fetched.append((table, anew, len(node.views)))
+        shares.append(node.status["progress"])
+        yield table.size
+
+    node.tables, node.fetch = tables.copy, fetch
+    await cluster.after(DAY_S)
+    assert fetched == [(table, True, 0) for table in tables]
+    assert (shares[0], shares[-1] > 0.5, shares) == (0, True, sorted(shares))
+
+
+async def live(cluster, hours):
+    """One process of a single node; returns the hours in which it has scanned."""
+    (node,), scanned = cluster.nodes, []
+    node.start()
+    for _ in range(hours):
+        before = node.pieces
+        await cluster.after(HOUR_S)
+        if node.pieces > before:
+            scanned.append(cluster.now_s // HOUR_S)
+    await node.stop()
+    return scanned
 
 
 @pytest.mark.parametrize("hours", [5, 20, 100])
 async def test_restarts_neither_prevent_a_scan_nor_start_one(tmp_path, hours):
     """The schedule is the same however long a process lives."""
-    node = LoneNode(tmp_path / "scan")
-    for _ in range(100 // hours):
-        await node.live(hours)
-    assert node.scans == [24, 48, 72, 96]
-
-
-async def test_interrupted_scan_is_repeated_within_hours(tmp_path):
-    """So a restart at the same hour of each day does not meet every scan."""
-    node = LoneNode(tmp_path / "scan")
-    node.finishes = False
-    await node.live(24)
-    node.finishes = True
-    await node.live(30)
-    assert node.scans == [24, 27, 51]
+    cluster = Cluster(tmp_path, 1)
+    assert [hour for _ in range(100 // hours) for hour in await live(cluster, hours)] == [24, 48, 72, 96]
 
 
 async def test_clock_that_was_years_ahead_puts_no_scan_off(tmp_path):
     """The stored date of the last scan lies in the future."""
-    node = LoneNode(tmp_path / "scan")
-    node.clock_error_s = 10**8
-    await node.live(30)
-    node.clock_error_s = 0
-    await node.live(30)
-    assert node.scans == [24, 31, 55]
+    cluster = Cluster(tmp_path, 1)
+    cluster.clock_error_s = 10**8
+    assert await live(cluster, 30) == [24]
+    cluster.clock_error_s = 0
+    assert await live(cluster, 30) == [31, 55]

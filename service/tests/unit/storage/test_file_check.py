@@ -15,9 +15,10 @@ from kvorum.core.damage import DamagedDataError
 from kvorum.core.engines import ENGINES
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
-from kvorum.storage.file_check import STEP_BYTES, check_files
+from kvorum.storage.file_check import STEP_BYTES, check_files, fetch_table
 from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.staging import StagedStores
+from kvorum.storage.table_spans import table_spans
 from tests.support.tools import as_params
 from tests.support.waiting import until
 from tests.unit.storage.log_under_test import LogUnderTest, entry
@@ -155,3 +156,24 @@ def test_changes_within_steps_are_no_damage(files):
         finally:
             done.set()
         assert checking.result() > 0
+
+
+def test_table_is_read_whole_when_it_is_named_or_fetched(files):
+    """A missing table is damage only while the store uses it."""
+    files.write(b"z'\n\xff")
+    *_, table = tables = table_spans(files.stores.engine.property_text)
+    assert {each.number: each.size for each in tables} == files.stores.engine.table_sizes()
+    assert table.first_key == table.last_key == b"z'\n\xff"
+    name = f"state.1/{table.number:06d}.sst"
+    assert table.size in check_files(files.directory, files.stores, files.log.log, only=name)
+
+    def fetch():
+        return list(fetch_table(files.directory, files.stores, table, anew=True))
+
+    assert sum(fetch()[:-1]) == table.size
+    aside = (files.directory.path / name).rename(files.directory.path / "aside")
+    with pytest.raises(DamagedDataError, match="cannot be read"):
+        fetch()
+    aside.rename(files.directory.path / name)
+    files.compact()
+    assert fetch() == []

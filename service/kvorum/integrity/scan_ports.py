@@ -1,0 +1,90 @@
+"""What the scan needs of a node. `scan_node` implements it."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Generator
+
+    from kvorum.core.cluster import Configuration
+    from kvorum.core.ids import Index, NodeId
+    from kvorum.core.ports import View
+    from kvorum.integrity.scan_state import Replica
+    from kvorum.storage.table_spans import TableSpan
+
+
+class Cluster(Protocol):
+    """The cluster, as this node sees it."""
+
+    def members(self) -> Configuration | None:
+        """None before this node keeps a log, and once it stops."""
+        ...
+
+    def leader(self) -> NodeId | None:
+        """The known leader. This node counts only while it serves, and is not about to stop."""
+        ...
+
+    def last_index(self) -> Index:
+        """The end of this node's log."""
+        ...
+
+    def peers(self) -> Collection[NodeId]:
+        """The linked peers of this very release. Another release may not know the frame, or hash by other rules."""
+        ...
+
+    def send(self, peer: NodeId, note: bytes) -> bool:
+        """False if the note has certainly not left. It arrives before any entry that is appended later."""
+        ...
+
+
+class Store(Protocol):
+    """This node's rows."""
+
+    def replica(self) -> Replica:
+        """Changes when the store is replaced."""
+        ...
+
+    def obstacle(self) -> str | None:
+        """Why this node should not read now, if so."""
+        ...
+
+    def applied_index(self) -> Index:
+        """What a view shows now."""
+        ...
+
+    def stop_at(self, index: Index, reached: Callable[[], None]) -> Callable[[], None]:
+        """Call back when a later index is applied, or a snapshot has passed it. Returns a call that cancels this."""
+        ...
+
+    def view(self) -> View:
+        """A view that fills no cache."""
+        ...
+
+    def report_if_damage(self, error: BaseException) -> bool:
+        """Mark the node if damage has caused an error; returns whether it has."""
+        ...
+
+
+class Files(Protocol):
+    """This node's files. Each step of a generator blocks, and any thread may take it."""
+
+    def empty_cache(self) -> None:
+        """Empty the engine's cache, whose blocks would hide damage in their files."""
+        ...
+
+    def check(self) -> Generator[int, None, None]:
+        """Check all that the next start needs, apart from the rows."""
+        ...
+
+    def tables(self) -> list[TableSpan]:
+        """The tables in use, by their first keys; from any thread."""
+        ...
+
+    def table_bytes(self) -> int:
+        """Their size, which changes with each flush and compaction. The call is cheap."""
+        ...
+
+    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:
+        """Bring a table into the page cache. With ``anew``, all of it comes from the disk."""
+        ...

@@ -1,0 +1,122 @@
+"""What the scans of a cluster have covered and found. Each node has a copy, so restarts and elections lose nothing."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field, replace
+from itertools import combinations
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+
+from kvorum.statemachine.upkeep.pieces import END
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping
+
+    from kvorum.core.cluster import Configuration
+    from kvorum.core.ids import NodeId
+
+UNNAMED_STORE: Final = ""
+"""The file of 0.10.0 names no stores."""
+
+
+class Round(NamedTuple):
+    """One scan of the cluster. Later rounds compare as greater, whatever the clocks say."""
+
+    number: int
+    """0 is no scan, but the moment from which the first interval counts."""
+    applied_index: int
+    began_ms: int
+
+
+class Replica(NamedTuple):
+    """One copy of the data. A new volume changes its incarnation, and a snapshot the name of its store."""
+
+    node_id: int
+    incarnation: int
+    store: str
+
+
+Differences: TypeAlias = "dict[tuple[Replica, Replica], int]"
+"""For two replicas, the number of the last round in which they differed."""
+
+
+def differences_among(hashes: Mapping[Replica, str], number: int) -> Differences:
+    """Each pair with different hashes."""
+    return {(one, other): number for one, other in combinations(sorted(hashes), 2) if hashes[one] != hashes[other]}
+
+
+@dataclass(frozen=True)
+class ScanState:
+    """
+    How far the latest round has come, and which replicas differ.
+
+    Invariant: ``compared <= visited <= END``, and neither key falls within a round. Each row below `compared` that is
+    older than the round was in a piece that all voters have hashed at one index. `differences` has every mismatch from
+    the round `complete` on, as long as both replicas exist.
+
+    `merged` keeps the invariant, so states may arrive late, twice, or from a former leader.
+    """
+
+    latest: Round
+    compared: bytes = END
+    visited: bytes = END
+    """Runs ahead of `compared` while a voter is missing, so that the other nodes still check their data."""
+    complete: Round | None = None
+    """The last round in which `compared` has reached the end."""
+    differences: Differences = field(default_factory=dict)
+
+    @property
+    def incomplete(self) -> int:
+        """How many rounds have begun since the last complete one."""
+        return self.latest.number - (self.complete.number if self.complete else 0)
+
+    def with_new_round(self, applied_index: int, began_ms: int) -> ScanState:
+        """Begin at the first key."""
+        return replace(self, latest=Round(self.latest.number + 1, applied_index, began_ms), compared=b"", visited=b"")
+
+    def with_piece(
+        self, begin: bytes, end: bytes, hashes: Mapping[Replica, str], voters: Collection[NodeId]
+    ) -> ScanState:
+        """Judge a piece of the latest round. A missing hash is neither a difference nor a success."""
+        has_all_voters = {replica.node_id for replica in hashes}.issuperset(voters)
+        compared = end if has_all_voters and begin <= self.compared else b""
+        complete = self.latest if compared == END else None
+        differences = differences_among(hashes, self.latest.number)
+        return self.merged(ScanState(self.latest, compared, end, complete, differences))
+
+    def merged(self, other: ScanState) -> ScanState:
+        """All that either state knows."""
+        if not other.latest.number:
+            return self
+        latest, compared = max((state.latest, state.compared) for state in (self, other))
+        _, visited = max((state.latest, state.visited) for state in (self, other))
+        complete = max(filter(None, (self.complete, other.complete)), default=None)
+        oldest_first = sorted([*self.differences.items(), *other.differences.items()])
+        differences = {pair: number for pair, number in oldest_first if not complete or number >= complete.number}
+        return ScanState(latest, compared, visited, complete, differences)
+
+    def without_replaced(self, members: Configuration, replicas: Collection[Replica]) -> ScanState:
+        """Forget the differences of each replica that has left the cluster, or whose node names another store now."""
+        by_directory = {(replica.node_id, replica.incarnation): replica for replica in replicas}
+
+        def surviving(replica: Replica) -> Replica | None:
+            directory = replica.node_id, replica.incarnation
+            current = by_directory.get(directory, replica)
+            return current if members.seats(*directory) and replica.store in (current.store, UNNAMED_STORE) else None
+
+        differences = {}
+        for pair, number in self.differences.items():
+            one, other = map(surviving, pair)
+            if one and other:
+                differences[one, other] = number
+        return replace(self, differences=differences)
+
+    def groups(self) -> list[list[Replica]]:
+        """The replicas that differ from the same other ones, the largest group first. Empty without a difference."""
+        opponents: dict[Replica, set[Replica]] = {}
+        for one, other in self.differences:
+            opponents.setdefault(one, set()).add(other)
+            opponents.setdefault(other, set()).add(one)
+        groups: dict[frozenset[Replica], list[Replica]] = {}
+        for replica in sorted(opponents):
+            groups.setdefault(frozenset(opponents[replica]), []).append(replica)
+        return sorted(groups.values(), key=len, reverse=True)
