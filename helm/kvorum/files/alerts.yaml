@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: a kvorum node has damaged data
-          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, and needs a new volume.
+          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, or cannot read one of them.
           runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
 
       - alert: KvorumReplicasDiffer

@@ -54,6 +54,7 @@ from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.storage import layout
 from kvorum.storage._peer_notes import PeerNotesFile
 from kvorum.storage.free_space import FreeSpace
+from kvorum.storage.rocksdb import must_not_be_stopped
 from kvorum.thrift.server import ThriftServer
 from kvorum_idl._clock import machine_ns, monotonic
 
@@ -489,12 +490,21 @@ class Node:
             self._fail(error)
             return
         self._volume.look()
+        self._look_for_failed_compaction()
         self.damage.tick()
         if self.scan is not None:
             self.scan.look()
         self._overview.look()
         self._end_if_store_stays_stopped()
         self._timer = self._loop.call_later(SPACE_LOOK_S, self._tick)
+
+    def _look_for_failed_compaction(self) -> None:
+        """RocksDB reports such a failure only to the next write, which an idle node would wait for."""
+        try:
+            must_not_be_stopped(self.engine)
+        except StorageFailedError as error:
+            if self.damage.report_if_damage(error):
+                self.consensus.applier.flush_now()  # it fails too, and the applier acts on that
 
     def _end_if_store_stays_stopped(self) -> None:
         now = self._loop.time()

@@ -28,6 +28,8 @@ READ_AGAIN_S: Final = 3.0
 READ_AGAIN_FACTOR: Final = 10
 """The pause after unreadable files were tried: these seconds, and at least so many times as long as the attempt."""
 
+_KEEP_THE_VOLUME: Final = "Keep the volume, and see docs/operations/damage.md#a-read-that-fails"
+
 _UNREAD_MARK: Final = Finding(UNKNOWN_CAUSE, Fault.READ, DAMAGE_MARK)
 """Stands for the findings of a mark that cannot be read itself."""
 
@@ -78,7 +80,7 @@ def with_advice(error: BaseException, advice: str) -> BaseException:
     if (finding := damage_behind(error)) is None:
         return error
     if finding.fault == Fault.READ:
-        advice = f"a read error can pass, so first start the node again. If the error stays: {advice}"
+        advice = f"check the storage, and start the node again once the storage works. {_KEEP_THE_VOLUME}"
     return DamagedDataError(finding, f"the data of this node is damaged: {finding.cause}; {advice}")
 
 
@@ -224,7 +226,7 @@ class Damage:
 
     def _advice_on(self, finding: Finding) -> str:
         if finding.fault == Fault.READ:
-            return f"the node recovers by itself once it can read the file again. If the error stays: {self.advice}"
+            return f"check the storage: the node recovers by itself once it can read the file. {_KEEP_THE_VOLUME}"
         return self.advice
 
     # --- the mark ---

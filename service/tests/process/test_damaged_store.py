@@ -118,17 +118,17 @@ async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_ma
 
 @pytest.mark.extended
 async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
-    """RocksDB refuses all writes afterwards."""
+    """RocksDB refuses all writes afterwards. The node notices that without a write."""
     cluster = make_cluster(patient=False)
     await cluster.serve()
     await fill(cluster)
     damaged, healthy, _ = cluster.nodes
     flip_value(cluster.data_directory(0), 550)
 
+    with pytest.raises(HTTPError, match="503"):
+        await ask(damaged, "reclaim", timeout_s=50)
+    await steps_aside(damaged)
     async with Writers([healthy], 1) as writers:
-        with pytest.raises(HTTPError, match="503"):
-            await ask(damaged, "reclaim", timeout_s=50)
-        await steps_aside(damaged)
         await writers.acknowledged(20)
 
     assert damaged.stop() == 0

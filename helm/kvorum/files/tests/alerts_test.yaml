@@ -1006,7 +1006,7 @@ tests:
           - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0}
             exp_annotations:
               summary: a kvorum node has damaged data
-              description: Node k-0 of db/bad has found damage in its files, and needs a new volume.
+              description: Node k-0 of db/bad has found damage in its files, or cannot read one of them.
               runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
       - eval_time: 17m
         alertname: KvorumNodeDamaged

@@ -219,6 +219,8 @@ class Snapshots:
             if outgoing.connection is me:
                 outgoing.connection = None
                 outgoing.idle_since = self._clock()
+                if self._standing.is_damaged:  # a view repeats its read error, even after the error has passed
+                    self._outgoing.pop(peer, None)
                 if peer in self._offers:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
 

@@ -12,8 +12,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.damage import DamagedDataError, Fault, Finding
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, StorageFailedError
+from kvorum.storage.faults import UNREADABLE
 from kvorum.storage.ownership import denied
 from kvorum.storage.wal.layout import (
     FILE_HEADER_BYTES,
@@ -116,7 +118,10 @@ def recover(directory: Path, system: SystemCalls = REAL, *, drop_last_group: boo
     except PermissionError as error:
         raise StorageFailedError(denied(directory, error)) from error
     except OSError as error:
-        msg = f"cannot read the consensus log in {directory}: {error}; {REBUILD}"
+        cause = f"cannot read the consensus log in {directory}: {error}"
+        msg = f"{cause}; {REBUILD}"
+        if error.errno in UNREADABLE:
+            raise DamagedDataError(Finding(cause, Fault.READ), msg) from error
         raise StorageFailedError(msg) from error
     return recovery
 
