@@ -43,7 +43,7 @@ class MemoryStaging:
         assert self._staged is not None
         self._staged.flush()
 
-    async def commit(self, manifest: Manifest) -> None:
+    async def commit(self, manifest: Manifest | None) -> None:
         """Replace the store by the staged one, at some moment during the delay."""
         await asyncio.sleep(self.delay_s / 2)
         assert self._staged is not None

@@ -47,7 +47,7 @@ from kvorum.kubernetes.keys import Keys
 from kvorum.kubernetes.reviews import Reviews
 from kvorum.kubernetes.scaler import Scaler
 from kvorum.observe.pauses import CollectorPauses
-from kvorum.observe.sickness import advise_on_damage
+from kvorum.observe.sickness import advise_on_damage, advise_on_fatal_damage
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import ServiceAccounts
@@ -69,6 +69,7 @@ if TYPE_CHECKING:
     from kvorum.integrity.scan import Scan
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
+    from kvorum.rebuild.rebuilder import Rebuilder
     from kvorum.restore.at_startup import Restoring
     from kvorum.storage.engines import Engine
 
@@ -150,7 +151,8 @@ class Node:
         self.scheduler = Scheduler(monotonic, loop.call_soon)
         advice = advise_on_damage(settings.pod, settings.node_id)
         self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log), advice, self._logger)
-        self.consensus, self.cluster, self.routing, self.cache = self._make_rooms()
+        dependencies = self._dependencies()
+        self.consensus, self.cluster, self.routing, self.cache = self._make_rooms(dependencies)
         self.server: ThriftServer = self._make_server()
         self._volume = VolumeWatch(self.space, headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
@@ -165,6 +167,7 @@ class Node:
         self.declared: DeclaredAccess | None = None
         self.restoring: Restoring | None = None
         self.scan: Scan | None = None
+        self.rebuilder = None if embedded else self._make_rebuilder(dependencies)
         self._followers: list[Follower] = []
         self._flushing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -186,10 +189,10 @@ class Node:
         scaler.is_certificate_unusable = self.is_certificate_unusable
         return scaler
 
-    def _make_rooms(self) -> Rooms:
+    def _make_rooms(self, dependencies: Dependencies) -> Rooms:
         return connect_rooms(
             consensus_settings(self.settings, self.files.sizes.retain_bytes, embedded=self._embedded),
-            self._dependencies(),
+            dependencies,
             self.executor,
             routing_settings(self.settings),
             self._listed(),
@@ -209,6 +212,26 @@ class Node:
             report_if_damage=self.damage.report_if_damage,
             logger=self._logger,
         )
+
+    def _make_rebuilder(self, dependencies: Dependencies) -> Rebuilder:
+        from kvorum.rebuild.rebuilder import Rebuilder  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.rebuild.site import NodeSite  # noqa: PLC0415
+
+        site = NodeSite(
+            self.directory,
+            self.stores,
+            self.log,
+            findings=lambda: self.damage.findings,
+            differing_groups=lambda: self.scan.differing_groups() if self.scan is not None else [],
+            room_bytes=self._volume.room_bytes,
+            announce=self._announce,
+        )
+        is_automatic = self.settings.cluster.rebuild_damaged
+        return Rebuilder(self.consensus, self.cluster, dependencies, site, is_automatic=is_automatic)
+
+    def _announce(self, reason: str, text: str) -> None:
+        if self.scaler is not None and self.settings.pod is not None:
+            self.scaler.events.add(reason, f"{self.settings.pod.name} {text}", warning=True)
 
     def _connect_parts(self) -> None:
         """Give each part what was made after it."""
@@ -303,7 +326,9 @@ class Node:
                 status=partial(reports.status, self),
                 state_hash=hasher.at,
                 hash_progress=hasher.progress,
-                admin=Administration(self.cluster, self.consensus, access, self._wanted, algorithm, feed, reclaimer),
+                admin=Administration(
+                    self.cluster, self.consensus, access, self._wanted, algorithm, feed, reclaimer, self.rebuilder
+                ),
                 callers=http_callers(self.settings, access),
                 connections_max=http_max(self.descriptors),
                 entrance=(lambda accept: accept) if self.encryption is None else self.encryption.http_entrance,
@@ -409,18 +434,13 @@ class Node:
     async def stop(self) -> None:
         """Finish running requests within the grace period, then close everything; the store needs no flush."""
         self.consensus.standing.stops_soon = True
+        if self.rebuilder is not None:
+            await self.rebuilder.stop()
         await self.cluster.membership.handover.hand_over(self.scaler.heir() if self.scaler is not None else None)
         if self.scaler is not None:
             await asyncio.sleep(self.settings.discovery.drain_seconds)  # until Services know that this pod is unready
         await self.server.stop(STOP_GRACE_S)
-        if self.scaler is not None:
-            # Only after the last reply to a client, because the cluster may remove this node now.
-            await self.scaler.stopping()
-            await self.scaler.stop()
-        for follower in self._followers:
-            await follower.stop()
-        if self.restoring is not None:
-            await self.restoring.stop()
+        await self._stop_followers()
         await self.consensus.stop(STOP_GRACE_S)
         self.cluster.peers.promises.note()
         await self._peer_notes.close()
@@ -433,6 +453,17 @@ class Node:
         self.pauses.leave()
         await self._until_files_rest()
         self._close_store()
+
+    async def _stop_followers(self) -> None:
+        """Stop the parts that follow Kubernetes, a file or a backup."""
+        if self.scaler is not None:
+            # Only after the last reply to a client, because the cluster may remove this node now.
+            await self.scaler.stopping()
+            await self.scaler.stop()
+        for follower in self._followers:
+            await follower.stop()
+        if self.restoring is not None:
+            await self.restoring.stop()
 
     async def _until_files_rest(self) -> None:
         await self.damage.stop()
@@ -530,7 +561,7 @@ class Node:
     def end(self, error: BaseException) -> None:
         """End the node. If damage is the cause, the next start knows it."""
         self.damage.report_if_damage(error)
-        self._fail(with_advice(error, self.damage.advice))
+        self._fail(with_advice(error, advise_on_fatal_damage(self.settings.pod, self.settings.node_id)))
 
 
 def _machine_ms() -> int:

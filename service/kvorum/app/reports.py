@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from kvorum.kubernetes.scaler import Scaler
     from kvorum.observe.pauses import CollectorPauses
     from kvorum.peers.tcp import TcpPeerLinks
+    from kvorum.rebuild.rebuilder import Rebuilder
     from kvorum.restore.at_startup import Restoring
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.storage.data_directory import DataDirectory
@@ -63,6 +64,7 @@ class Parts(Protocol):
     backups: BackupRecord
     damage: Damage
     scan: Scan | None
+    rebuilder: Rebuilder | None
     links: TcpPeerLinks | None
     scaler: Scaler | None
     encryption: Encryption | None
@@ -93,6 +95,7 @@ def metrics(node: Parts) -> bytes:
             lambda: volume_metrics(node.directory.path),
             node.backups.metrics,
             node.damage.metrics,
+            lambda: node.rebuilder.metrics() if node.rebuilder is not None else (),
             lambda: node.scan.metrics() if node.scan is not None else (),
             lambda: edge_metrics(node.server),
             lambda: node.declared.metrics() if node.declared is not None else (),
@@ -173,10 +176,13 @@ def status(node: Parts) -> dict[str, object]:
 
 def _status_of_data(node: Parts) -> dict[str, object]:
     """Where the data has come from, and whether it is sound."""
-    origin: dict[str, object] = {}
+    status: dict[str, object] = {}
     with node.damage.tolerated():
-        origin = restored_from(node.stores.engine, node.consensus.standing.cluster_id)
-    return origin | node.damage.status() | (node.scan.status() if node.scan is not None else {})
+        status = restored_from(node.stores.engine, node.consensus.standing.cluster_id)
+    for part in (node.damage, node.scan, node.rebuilder):
+        if part is not None:
+            status |= part.status()
+    return status
 
 
 def sizes(node: Parts) -> dict[str, int]:

@@ -28,7 +28,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.integrity.damage import with_advice
 from kvorum.observe.logging import configure_logging, stop_logging
-from kvorum.observe.sickness import advise_on_damage
+from kvorum.observe.sickness import advise_on_fatal_damage
 from kvorum.storage.ownership import hand_over_to_parent, make_directories
 from kvorum.storage.pin import explained
 
@@ -155,7 +155,7 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
             ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
         uvloop.run(_live(settings, warnings, pages))
     except Exception as error:
-        advised = with_advice(error, advise_on_damage(settings.pod, settings.node_id))
+        advised = with_advice(error, advise_on_fatal_damage(settings.pod, settings.node_id))
         if not isinstance(advised, KvorumError):
             raise
         print(f"kvorum: {advised}", file=sys.stderr)

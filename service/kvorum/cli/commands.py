@@ -46,7 +46,7 @@ PAGE: Final = {
         "serve": ("serve", "Run one node."),
         "check-config": ("serve", "Check whether a node could start."),
         "check": ("check", "Write and read through every voter."),
-        "member": ("members relocate", "Members of the cluster: list, add, promote, remove, replace, relocate."),
+        "member": ("members rebuild relocate", "Members: list, add, promote, remove, replace, rebuild, relocate."),
         "leader": ("members", "The leader: show, move."),
     },
     "Backups": {

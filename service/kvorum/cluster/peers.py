@@ -63,6 +63,8 @@ class Peers:
         """Handlers by kind, for frames that belong neither to the log nor to this file."""
         self.serve_members: Callable[[], AsyncIterator[bytes]] = _nothing
         """Answers a peer that asks for the membership."""
+        self.streams: dict[bytes, Callable[[], AsyncIterator[bytes]]] = {}
+        """Further streams for members, by their request."""
         self.leaving = False
         """This node wants to be removed: its reports say so, and the leader removes it."""
         self._refusals: dict[NodeId, tuple[str, float]] = {}
@@ -298,6 +300,8 @@ class Peers:
             return self.serve_members()
         if not standing.members.seats(peer, incarnation):
             return _nothing()
+        if request in self.streams:
+            return self.streams[request]()
         return consensus.snapshots.serve(peer, request)
 
     # --- time ---

@@ -151,6 +151,8 @@ class Cluster(Section):
     leader_discovery_timeout_ms: Milliseconds = 4000
     step_aside: bool = True
     """Whether a node that is slower than a healthy majority hands leadership over and sends its clients away."""
+    rebuild_damaged: bool = False
+    """Whether a node with a wrong checksum in a table replaces its store by itself, at most once a day."""
     version_max: Annotated[int, Field(ge=1, le=2**32 - 1)] | None = None
     """Highest cluster version to rise to. Holding it back keeps a downgrade to the previous release possible."""
     form_closed: bool = False

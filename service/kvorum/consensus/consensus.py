@@ -29,6 +29,7 @@ from kvorum.consensus.requests.proposals import Proposals
 from kvorum.consensus.requests.reads import Reads
 from kvorum.consensus.requests.renewals import Renewals
 from kvorum.consensus.upkeep.compaction import LogCutter
+from kvorum.consensus.upkeep.replacement import Replacement
 from kvorum.consensus.upkeep.retention import Retention
 from kvorum.consensus.upkeep.snapshots import Snapshots
 from kvorum.consensus.upkeep.upkeep import Upkeep
@@ -180,6 +181,7 @@ class Consensus:
     def _keep_bounded(self, settings: ConsensusSettings, dependencies: Dependencies) -> None:
         """Make the parts that keep log and store from growing for ever, and help who needs what was dropped."""
         self.snapshots = Snapshots(self.standing, self.manager, self.applier, dependencies, self._snapshot_installed)
+        self.replacement = Replacement(self.standing, self.manager, self.applier, self.snapshots, dependencies)
         self.cutter = LogCutter(
             dependencies.log,
             self.manager.feed,

@@ -169,8 +169,8 @@ class StagingArea(Protocol):
         """Make everything written to the staged engine durable."""
         ...
 
-    async def commit(self, manifest: Manifest) -> None:
-        """From here on the staged store is the store, durably. It must be sealed."""
+    async def commit(self, manifest: Manifest | None) -> None:
+        """From here on the sealed store is the store, durably. Without a manifest, the log stays as it is."""
         ...
 
     async def settle(self) -> None:

@@ -13,7 +13,7 @@ from math import inf
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
-from kvorum.core.errors import StorageFailedError
+from kvorum.core.errors import REBUILD, StorageFailedError
 from kvorum.integrity.mark import UNKNOWN_CAUSE, decode_mark, encode_mark
 from kvorum.observe.metrics import Metric, gauge
 from kvorum.storage.faults import damage_behind
@@ -96,7 +96,7 @@ class Damage:
 
     def __init__(self, files: Files, advice: str, logger: FilteringBoundLogger) -> None:
         self._files = files
-        self.advice = advice
+        self._advice = advice
         """What an operator does about lasting damage."""
         self._logger = logger
         self.condition: str = Condition.SOUND
@@ -159,7 +159,7 @@ class Damage:
         restart_was_in_vain = any(each.fault == Fault.READ for each in self._inherited)
         restart_may_help = finding.fault == Fault.READ and not restart_was_in_vain
         if restart_may_help or not self._member.can_leave_work_to_peers:
-            raise with_advice(error, self.advice) from error
+            raise with_advice(error, REBUILD) from error
         self._stuck_by = self._findings[finding.fault, finding.file]
         self._update_condition()
         self._logger.error("the damaged store takes no more writes: this node votes, but serves no client")
@@ -227,7 +227,7 @@ class Damage:
     def _advice_on(self, finding: Finding) -> str:
         if finding.fault == Fault.READ:
             return f"check the storage: the node recovers by itself once it can read the file. {_KEEP_THE_VOLUME}"
-        return self.advice
+        return self._advice
 
     # --- the mark ---
 

@@ -12,6 +12,7 @@ import contextlib
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import Fault, Finding
+from kvorum.storage.faults import finding_in
 from kvorum.storage.file_check import check_files
 from kvorum.storage.layout import DAMAGE_MARK, write_atomically
 
@@ -45,6 +46,9 @@ def _decode_line(line: str) -> Finding:
         cause, fault, file, offset = line.rsplit("\t", 3)
         return Finding(cause, Fault(fault), file, None if offset == "-" else int(offset))
     # 0.10.0 wrote only its first cause. Any other damage may have followed, so such a mark lasts.
+    of_rocksdb = finding_in(line)
+    if of_rocksdb is not None and of_rocksdb.fault == Fault.CHECKSUM:
+        return of_rocksdb  # it names the table, so the node may rebuild by itself
     return Finding(line or UNKNOWN_CAUSE, Fault.CHECKSUM)
 
 

@@ -47,6 +47,8 @@ ACTIONS: Final = {
     "/admin/members/promote": "member-promote",
     "/admin/members/remove": "member-remove",
     "/admin/members/replace": "member-replace",
+    "/admin/members/rebuild": "member-rebuild",
+    "/admin/members/rebuild/report": "rebuild-report",
     "/admin/leader/move": "leader-move",
     "/admin/log/compact": "log-compact",
     "/admin/reclaim": "reclaim",
@@ -167,7 +169,7 @@ class AdminRoutes:
         except asyncio.CancelledError:
             _note(request, user, action, Refusal(ErrorCode.TIMEOUT, "nobody waits for the outcome"), arguments)
             raise
-        if action != "archive-report" or isinstance(outcome, Refusal):  # that comes every few seconds
+        if action not in {"archive-report", "rebuild-report"} or isinstance(outcome, Refusal):  # those come often
             _note(request, user, action, outcome, arguments)
         return _answered(outcome)
 

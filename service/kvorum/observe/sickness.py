@@ -10,6 +10,8 @@ from kvorum.core.status import Sickness
 if TYPE_CHECKING:
     from kvorum.config.pod import Pod
 
+_DAMAGE_RUNBOOK: Final = "docs/operations/runbooks.md#kvorumnodedamaged"
+
 CAUSES: Final = {
     Sickness.DISK: "its disk is slow or hangs",
     Sickness.FULL: "its disk is full",
@@ -35,10 +37,18 @@ def describe_difference(groups: list[list[int]]) -> str:
 
 
 def advise_on_damage(pod: Pod | None, node_id: int) -> str:
-    """What to do about a damaged node. ``pod`` is any pod of its StatefulSet, or None outside Kubernetes."""
-    runbook = "docs/operations/runbooks.md#kvorumnodedamaged"
+    """What to do about a damaged node that runs. ``pod`` is any pod of its StatefulSet, or None outside Kubernetes."""
+    command = f"kvorum member rebuild {node_id}"
+    if pod is not None:
+        command = f"kubectl -n {pod.namespace} exec {pod.name_of(node_id)} -c kvorum -- {command}"
+    return f"run `{command}`. If the command refuses, it names the way that works. See {_DAMAGE_RUNBOOK}"
+
+
+def advise_on_fatal_damage(pod: Pod | None, node_id: int) -> str:
+    """The same for a node that the damage has ended, or keeps from starting."""
     if pod is None:
-        return f"if the other nodes are a healthy majority, stop node {node_id}. Then {REBUILD}. See {runbook}"
+        return f"if the other nodes are a healthy majority, {REBUILD}. See {_DAMAGE_RUNBOOK}"
     name, delete = pod.name_of(node_id), f"kubectl -n {pod.namespace} delete"
     commands = f"{delete} pvc data-{name} --wait=false && {delete} pod {name}"
-    return f"if the other pods are a healthy majority, replace its volume with `{commands}`. Otherwise see {runbook}"
+    condition = "if the other pods are a healthy majority"
+    return f"{condition}, replace its volume with `{commands}`. Otherwise see {_DAMAGE_RUNBOOK}"

@@ -97,13 +97,16 @@ class ExecutorStatistics:
 class KvStoreExecutor:
     """The replicated key-value store. Not thread-safe: it lives on the loop, like everything that applies."""
 
-    def __init__(self, engine: StorageEngine, journal_bounds: JournalBounds | None = None) -> None:
+    def __init__(
+        self, engine: StorageEngine, journal_bounds: JournalBounds | None = None, *, sessions: Sessions | None = None
+    ) -> None:
         """
         Open the store in an engine, or begin one in an empty engine.
 
         Args:
             engine: Where the rows are.
             journal_bounds: Other bounds than the usual ones of how far the rows of sessions may be behind, for tests.
+            sessions: Those of the store, if the caller has read them already (`sessions_in`).
 
         Raises:
             StartupError: Another format version, or rows that are not a store.
@@ -113,7 +116,7 @@ class KvStoreExecutor:
         """Called when `access` has changed, before anything that was applied later can be read."""
         self.on_changes: Callable[[Sequence[bytes]], None] | None = None
         """Gets the change records of each group that was applied."""
-        self._attach(engine)
+        self._attach(engine, sessions)
         self._gaps.survey(min(self.low_watermark, self.sweeper.swept_to), self.last_commit_version)
         self._groups = 0
         self._entries = 0
@@ -189,6 +192,12 @@ class KvStoreExecutor:
         self._gaps.retire()
         self._attach(engine, sessions)
         self.on_access_changed()
+
+    def take_over(self, other: KvStoreExecutor) -> None:
+        """As `replace`, with the store of an executor that is not used any more."""
+        self.replace(other._engine, other._sessions)
+        self.terms = other.terms
+        self.entry_time_ms = max(self.entry_time_ms, other.entry_time_ms)
 
     def view(self) -> View:
         """All rows as they are now, groups whole, until dropped: what a snapshot is made of (`transfer.Export`)."""

@@ -27,16 +27,16 @@ def damage_behind(error: BaseException) -> Finding | None:
     if isinstance(error, DamagedDataError):
         return error.finding
     # For speed, nothing translates the errors of rocksdict's `get`, which are bare exceptions.
-    return _finding_in(str(error)) if type(error) is Exception else None
+    return finding_in(str(error)) if type(error) is Exception else None
 
 
 def rocksdb_failure(status: str, message: str) -> StorageFailedError:
     """The error for a status of RocksDB, with this message."""
-    finding, text = _finding_in(status), explained(message)
+    finding, text = finding_in(status), explained(message)
     return StorageFailedError(text) if finding is None else DamagedDataError(finding, text)
 
 
-def _finding_in(status: str) -> Finding | None:
+def finding_in(status: str) -> Finding | None:
     """The bindings give only the text of RocksDB's status."""
     cause = explained(status)
     if cause.startswith("Corruption: "):

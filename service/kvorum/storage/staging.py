@@ -58,7 +58,7 @@ class StagedStores:
         await asyncio.to_thread(self._staged.flush)
 
     async def commit(self, manifest: Manifest | None) -> None:
-        """Make the new store the current one; without a manifest in a directory that belongs to no cluster yet."""
+        """Make the new store the current one. Without a manifest, the log stays as it is."""
         assert self._staged is not None
         assert self._path is not None
         await asyncio.to_thread(self._directory.set_store, self._path, manifest)

@@ -49,7 +49,7 @@ async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emp
 
     status, check = await command("status", healthy), await command("check", healthy)
     assert "node 0 says that its data is damaged: Corruption" in status.stdout
-    assert "stop node 0. Then rebuild this member from its peers: move its data directory away" in status.stdout
+    assert "run `kvorum member rebuild 0`" in status.stdout
     assert (check.returncode, "FAILED: its data is damaged" in check.stdout) == (1, True), check
     assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
 

@@ -41,6 +41,7 @@ PACKAGES = (
     "kvorum.embedded",
     "kvorum.integrity",
     "kvorum.queue_metrics",
+    "kvorum.rebuild",
     "kvorum.restore",
     "kvorum.security",
     "kvorum_client",

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from kvorum.config.settings import Settings
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
+    from kvorum.rebuild.rebuilder import Rebuilder
 
 TIMEOUT_S: Final = 30.0
 TIMEOUT_S_MAX: Final = 600.0
@@ -51,6 +52,7 @@ _CHANGES: Final = {
 }
 _REPORTS: Final = {"backup-report": record_of, "archive-report": record_of_archive}
 _ARGUMENTS: Final = {"node_id", "client_endpoint", "peer_endpoint", "force", "timeout_s"}
+_REBUILD_FIELDS: Final = ("node_id", "phase", "reason", "received_bytes", "progress", "is_ready", "is_damaged")
 _OPTIONAL_NODE: Final = {Action.ADD, Action.TRANSFER}
 
 
@@ -83,6 +85,7 @@ class Administration:
         algorithm: str = DEFAULT,
         feed: LogFeed | None = None,
         reclaimer: Reclaimer | None = None,
+        rebuilder: Rebuilder | None = None,
     ) -> None:
         """
         Store what the requests need.
@@ -95,8 +98,10 @@ class Administration:
             algorithm: The cluster's consensus algorithm, which may limit what can be changed.
             feed: Reads the log for an archiver.
             reclaimer: Frees the space of expired history.
+            rebuilder: Has a member replace its store.
         """
         self._feed = feed
+        self._rebuilder = rebuilder
         self._reclaimer = reclaimer
         self._cluster = cluster
         self._consensus = consensus
@@ -186,6 +191,22 @@ class Administration:
         if action in _REPORTS:
             renew = partial(_REPORTS[action], arguments, self._standing.cluster_id)
             return await self._access.keep(LAST_BACKUP, renew, timeout_s) or {}
+        if action in ("member-rebuild", "rebuild-report"):
+            return await self._rebuild(arguments, begin=action == "member-rebuild")
+        return await self._change_members(action, arguments, timeout_s)
+
+    async def _rebuild(self, arguments: Mapping[str, Any], *, begin: bool) -> dict[str, Any] | Refusal:
+        assert self._rebuilder is not None
+        if arguments.keys() - {"timeout_s"} != {"node_id"} or type(arguments["node_id"]) is not int:
+            return Refusal(ErrorCode.INVALID_ARGUMENT, "name the member by its number in node_id, and nothing else")
+        answer = await self._rebuilder.ask(arguments["node_id"], begin=begin)
+        if isinstance(answer, Refusal):
+            return answer
+        return {name: getattr(answer, name) for name in _REBUILD_FIELDS}
+
+    async def _change_members(
+        self, action: str, arguments: Mapping[str, Any], timeout_s: float
+    ) -> dict[str, Any] | Refusal:
         try:
             change = _change(_CHANGES[action], arguments)
         except ValueError as problem:

@@ -60,8 +60,8 @@ class Reclaimer:
             return None
         snapshots = self._consensus.snapshots
         long_readers = {
-            "a backup": snapshots._saves,  # noqa: SLF001 - only counted
-            "a snapshot for a member": snapshots._outgoing,  # noqa: SLF001 - only counted
+            "a backup": snapshots.is_saving,
+            "a snapshot for a member": snapshots.receivers,
             "kvorum verify": self._hasher.is_busy,
         }
         readers = " and ".join(name for name, is_reading in long_readers.items() if is_reading)

@@ -49,7 +49,7 @@ class VolumeWatch:
             headroom.replay_bytes = 0
         self._look_at_headroom()
         consensus.manager.space_changed(Silence.RESERVE_USED, space.enough)
-        room_bytes = min(space.free_bytes - space.reserve_bytes, headroom.room_bytes)
+        room_bytes = self.room_bytes()
         consensus.cutter.log_room_bytes = min(room_bytes, quota.log_room_bytes)
         if quota.on:
             room_bytes = min(room_bytes, self._look_at_quota())
@@ -58,6 +58,10 @@ class VolumeWatch:
         self._look_at_reserve(is_in_use=is_full and has_replayed and consensus.standing.is_leader)
         if headroom.is_used_up:
             consensus.shorten_log()
+
+    def room_bytes(self) -> float:
+        """By how much the node's files may grow before the volume costs a write, as of the last look."""
+        return min(self._space.free_bytes - self._space.reserve_bytes, self._headroom.room_bytes)
 
     def full_by(self) -> str | None:
         """The limit for which ordinary writes are refused: ``quota``, ``disk`` or None."""

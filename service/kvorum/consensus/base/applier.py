@@ -104,6 +104,7 @@ class Applier:
         self._queue: deque[EntryBatch] = deque()
         self._steps: Iterator[list[Applied | Refusal | None] | None] | None = None
         self._scheduled = False
+        self._skipped_to: Index = 0
         self._slicing = False
         self._halted = False
         self._paused = False
@@ -171,14 +172,34 @@ class Applier:
 
         What is queued lies below it, or was never committed.
         """
-        assert not self.flushing, "a flush reports on the store it was begun with"
         self._queue.clear()
+        self._paused = False
+        self._begin_at(index)
+
+    @property
+    def position(self) -> Index:
+        """The last entry that was applied or skipped."""
+        return max(self._state.applied_index, self._skipped_to)
+
+    def skip_group(self, index: Index) -> bool:
+        """On a stuck node, drop the next group if it begins at or before ``index``; the next store must hold it."""
+        if self._damage.condition != Condition.STUCK or not self._queue or self._queue[0].entries[0].index > index:
+            return False
+        self._skipped_to = self._queue.popleft().entries[-1].index
+        return True
+
+    def store_replaced(self) -> None:
+        """A durable store at `position` has replaced the old one during a `pause`. What is queued still counts."""
+        self._begin_at(self._state.applied_index)
+        self.go_on()
+
+    def _begin_at(self, index: Index) -> None:
+        assert not self.flushing, "a flush reports on the store it was begun with"
         self._steps = None
         self.stalled = False
         self.durable_index = index
         self._write_refused = self._flush_refused = False
         self._look_at_space()
-        self._paused = False
         while self._stops and self._stops[0][0] <= index:
             self._stops.pop(0)[1]()
 

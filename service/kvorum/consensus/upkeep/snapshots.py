@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import json
 import struct
+from contextlib import aclosing
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -24,7 +25,7 @@ from kvorum.core.errors import RemoteError, StorageFailedError, WriteStalledErro
 from kvorum.core.machine import Role, SnapshotInstalled, SnapshotSent
 from kvorum.core.snapshot import Manifest
 from kvorum.observe.histogram import LatencyHistogram
-from kvorum.statemachine.upkeep.transfer import Export, Import
+from kvorum.statemachine.upkeep.transfer import Export, Import, StreamCheck
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -134,6 +135,10 @@ class Snapshots:
         self._saves = 0
         self._receiving: asyncio.Task[None] | None = None
         self._switching = False
+        self._reserved_at: Index | None = None
+        """While a `replacement` has the staging area: the index after which it needs the log."""
+        self.was_offered = False
+        """Whether the leader has offered a snapshot during that time."""
         self.durations = {step: LatencyHistogram(0.1, 12) for step in ("send", "receive", "install")}
         """Of what succeeded; whoever sends waits for whoever receives."""
         self.sent_total = 0
@@ -172,7 +177,19 @@ class Snapshots:
     def needed_index(self) -> Index | None:
         """Lowest index after which receivers of snapshots want the log, or will."""
         streamed = [outgoing.export.manifest.index for outgoing in self._outgoing.values()]
+        if self._reserved_at is not None:
+            streamed.append(self._reserved_at)
         return min(streamed + [index for index, _ in self._catching_up.values()], default=None)
+
+    @property
+    def receivers(self) -> list[NodeId]:
+        """The peers for which this node keeps a snapshot."""
+        return list(self._outgoing)
+
+    @property
+    def is_saving(self) -> bool:
+        """Whether a backup draws a snapshot."""
+        return self._saves > 0
 
     def offer(self, peer: NodeId) -> None:
         """Carry out `SendSnapshot`."""
@@ -309,7 +326,9 @@ class Snapshots:
         """The leader offers a snapshot: fetch it, one at a time."""
         _unpack(_OFFER, payload)
         standing = self._standing
-        if self._receiving is None and peer == standing.leader and peer != standing.node_id and not standing.stopping:
+        if self._reserved_at is not None:
+            self.was_offered = True
+        elif self._receiving is None and peer == standing.leader and peer != standing.node_id and not standing.stopping:
             self._receiving = create_task(self._loop, self._receive(peer))
 
     async def _receive(self, peer: NodeId) -> None:
@@ -350,7 +369,7 @@ class Snapshots:
         """Returns the index of the installed snapshot, 0 if it would not help any more."""
         began = self._clock()
         engine = await self._staging.begin()
-        manifest = await self._fetch(peer, engine)
+        manifest = await self._fetch(peer, engine, self._must_begin_well)
         await self._staging.seal()
         sessions = self._executor.sessions_in(engine)
         for _ in sessions.read():
@@ -389,7 +408,7 @@ class Snapshots:
         assert machine is not None
         return machine.role != Role.LEADER and machine.accepts_snapshot(manifest.index, manifest.term)
 
-    async def _fetch(self, peer: NodeId, engine: StorageEngine) -> Manifest:
+    async def _fetch(self, peer: NodeId, engine: StorageEngine, on_chunk: Callable[[StreamCheck], None]) -> Manifest:
         """Fill an engine from a peer's stream, going on where it broke."""
         incoming = Import(engine)
         check = incoming.check
@@ -397,7 +416,7 @@ class Snapshots:
         while True:
             rows_before = check.rows
             try:
-                return await self._fetch_rest(peer, incoming)
+                return await self._fetch_rest(peer, incoming, on_chunk)
             except RemoteError as error:
                 fruitless = 0 if check.rows > rows_before else fruitless + 1
                 if not check.rows or fruitless == RESUMES_MAX:
@@ -405,19 +424,23 @@ class Snapshots:
                 self._logger.info("snapshot interrupted, going on", peer=peer, rows=check.rows, reason=str(error))
             await asyncio.sleep(RETRY_S)
 
-    async def _fetch_rest(self, peer: NodeId, incoming: Import) -> Manifest:
+    async def _fetch_rest(self, peer: NodeId, incoming: Import, on_chunk: Callable[[StreamCheck], None]) -> Manifest:
         """Draw what has not arrived yet, over one connection."""
         assert self._links is not None
         check = incoming.check
-        async for chunk in self._links.fetch(peer, _encode_request(check.manifest, check.last_key)):
-            await self._store(incoming, chunk)
-            if check.manifest is not None and not check.rows:
-                self._must_be_wanted(check.manifest)
+        async with aclosing(self._links.fetch(peer, _encode_request(check.manifest, check.last_key))) as chunks:
+            async for chunk in chunks:
+                await self._store(incoming, chunk)
+                on_chunk(check)
         if not check.finished:
             msg = "the stream of the snapshot ended too early"
             raise RemoteError(msg)
         assert check.manifest is not None
         return check.manifest
+
+    def _must_begin_well(self, check: StreamCheck) -> None:
+        if check.manifest is not None and not check.rows:
+            self._must_be_wanted(check.manifest)
 
     def _must_be_wanted(self, manifest: Manifest) -> None:
         own = self._standing.cluster_id
@@ -468,6 +491,37 @@ class Snapshots:
         if not self._switching:
             receiving.cancel()
         await asyncio.wait([receiving])
+
+    # --- for a `replacement`, which keeps the log ---
+
+    @property
+    def is_receiving(self) -> bool:
+        """Whether this node draws or installs a snapshot that the leader has offered."""
+        return self._receiving is not None
+
+    def reserve(self) -> None:
+        """Until `release`, take up no offer, and keep the log."""
+        assert self._standing.machine is not None
+        self._reserved_at, self.was_offered = self._standing.machine.base_index, False
+
+    def release(self) -> None:
+        """The staging area is free again."""
+        self._reserved_at = None
+
+    async def draw(self, peer: NodeId, engine: StorageEngine, on_chunk: Callable[[], None]) -> Manifest:
+        """Fill an engine with a snapshot that nobody has offered."""
+        try:
+            return await self._fetch(peer, engine, lambda _: on_chunk())
+        finally:
+            self._manager.send(peer, frames.SNAPSHOT_DONE, [_DONE.pack(frames.VERSION, 0)])  # it drops its view
+
+    def store_replaced(self, manifest: Manifest, *, has_skipped: bool) -> None:
+        """The executor shows the new store. With ``has_skipped``, it holds entries that this node has not applied."""
+        self._outgoing.clear()
+        if has_skipped:
+            self._base_time_ms = manifest.time_ms
+            self._log.note_committed(self._executor.applied_index)
+            self._installed(self._executor.applied_index)
 
 
 def _unpack(form: struct.Struct, payload: bytes) -> int:

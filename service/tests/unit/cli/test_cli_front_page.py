@@ -89,4 +89,4 @@ def test_bash_completes_with_the_installed_script(tmp_path):
     environment = os.environ | {"HOME": str(tmp_path), "PATH": f"{tmp_path}:{os.environ['PATH']}"}
     shown = subprocess.check_output(["bash", "-c", script], env=environment, text=True)
 
-    assert shown.splitlines() == ["check-config check", "remove replace relocate", "--wait"]
+    assert shown.splitlines() == ["check-config check", "remove replace rebuild relocate", "--wait"]

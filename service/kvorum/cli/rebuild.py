@@ -1,0 +1,77 @@
+"""``kvorum member rebuild``: have a node replace its store, and wait until the node is ready."""
+
+from __future__ import annotations
+
+from time import monotonic, sleep
+from typing import Any, Final
+
+from kvorum.admin.client import NO_CLUSTER, AdminClient, AdminError
+from kvorum.cli.declare import command
+from kvorum.cli.http_ports import end
+from kvorum.cli.members import ANSWER_MARGIN_S, NodeId
+from kvorum.cli.output import fail
+from kvorum.cli.progress import progress
+from kvorum.cli.target import Target, cluster, timeout_option
+from kvorum.core.exit_codes import ExitCode
+from kvorum.rebuild.report import Phase
+
+POLL_S: Final = 0.5
+
+_OTHER_WAY: Final = (
+    "A rebuild needs a node that runs this release, and a leader. For a node that cannot start, see "
+    "docs/operations/rebuild.md#replace-the-volume-instead"
+)
+_GOES_ON: Final = "the rebuild may go on: check with kvorum status"
+
+
+@command("member rebuild", cluster(timeout_option(120.0, "Seconds to wait while the rebuild makes no progress.")))
+def rebuild_member(target: Target, node_id: NodeId) -> None:
+    """Replace a node's store by a copy of the leader's. The node keeps running, and keeps its log and its vote."""
+    client = target.admin(2 * ANSWER_MARGIN_S)
+    try:
+        report = _follow(client, _begin(client, node_id), target.timeout)
+    except KeyboardInterrupt:
+        fail(f"interrupted; {_GOES_ON}", ExitCode.INTERRUPTED)
+    if report["phase"] == Phase.NONE:
+        fail(f"node {node_id} was stopped during its rebuild, and has its old or its new store; repeat the command")
+    if report["phase"] != Phase.DONE:
+        fail(f"node {node_id} keeps its old store: {report['reason']}")
+    if report["is_damaged"]:
+        fail(f"node {node_id} has a new store, but has found damage again; kvorum status names the cause")
+    target.print(f"node {node_id} has a new store, and is ready", report)
+
+
+def _begin(client: AdminClient, node_id: int) -> dict[str, Any]:
+    try:
+        return client.post("/admin/members/rebuild", {"node_id": node_id})
+    except AdminError as problem:
+        is_unavailable = problem.code == "UNAVAILABLE"
+        end(AdminError(f"{problem}. {_OTHER_WAY}") if is_unavailable else problem, change=True)
+
+
+def _follow(client: AdminClient, report: dict[str, Any], timeout_s: float) -> dict[str, Any]:
+    """Returns the last report. An election or a lost connection only delays the next report."""
+    node_id, advanced_at, silence = report["node_id"], monotonic(), ""
+    with progress(f"rebuilding node {node_id}") as show:
+        show(report["received_bytes"])
+        while _is_under_way(report):
+            if monotonic() - advanced_at > timeout_s:
+                fail(f"no progress for {timeout_s:g} s{silence}; {_GOES_ON}", ExitCode.UNKNOWN)
+            sleep(POLL_S)
+            try:
+                before, report = report, client.post("/admin/members/rebuild/report", {"node_id": node_id})
+            except AdminError as problem:
+                if problem.code not in NO_CLUSTER:
+                    end(problem, change=True)
+                silence = f" ({problem})"
+                continue
+            show(report["received_bytes"] - before["received_bytes"])
+            if report["progress"] != before["progress"]:
+                advanced_at, silence = monotonic(), ""
+    return report
+
+
+def _is_under_way(report: dict[str, Any]) -> bool:
+    if report["phase"] == Phase.DONE:
+        return not (report["is_ready"] or report["is_damaged"])
+    return report["phase"] in Phase.RUNNING

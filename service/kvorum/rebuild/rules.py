@@ -1,0 +1,81 @@
+"""When a rebuild may begin. Each refusal names the way that works."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core.damage import TABLE_SUFFIX, Fault, Finding
+from kvorum.rebuild.report import Phase, Report
+from kvorum.storage.layout import STORE_NAME
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kvorum.core.cluster import Configuration
+    from kvorum.core.ids import NodeId
+
+DAY_MS: Final = 24 * 60 * 60 * 1000
+
+REPLACE_VOLUME: Final = "replace the node's volume (docs/operations/rebuild.md#replace-the-volume-instead)"
+NO_HEALTHY_LEADER: Final = (
+    "no healthy leader exists. Start the nodes that are down, and keep every volume "
+    "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
+)
+ONLY_VOTER: Final = "the node is the only voter, so no leader can send a snapshot; restore a backup instead"
+TOO_SOON: Final = (
+    "the node was rebuilt less than a day ago, so its disk may be dying. Have the disk checked; then run kvorum "
+    f"member rebuild, or {REPLACE_VOLUME}"
+)
+
+
+def calls_for_rebuild(findings: Sequence[Finding]) -> bool:
+    """Whether a node may rebuild by itself: a table has a wrong checksum, and no read fails."""
+    only_checksums = all(finding.fault == Fault.CHECKSUM for finding in findings)
+    return only_checksums and any(finding.file.endswith(TABLE_SUFFIX) for finding in findings)
+
+
+def is_too_soon(last_rebuild_ms: int, now_ms: int) -> bool:
+    """A date in the future counts as one in the past, so that a wrong clock cannot forbid rebuilds for years."""
+    return abs(now_ms - last_rebuild_ms) < DAY_MS
+
+
+def outside_majority(groups: Sequence[Sequence[NodeId]], members: Configuration) -> list[NodeId]:
+    """The members that must not be copied, given the groups of equal replicas that a scan has found."""
+    if not groups:
+        return []
+    majorities = (group for group in groups if len(set(group).intersection(members.voters)) >= members.quorum)
+    majority = next(majorities, ())
+    return [member.node_id for member in members.members if member.node_id not in majority]
+
+
+def flaw_of_files(findings: Sequence[Finding]) -> str | None:
+    """A rebuild replaces only the store."""
+    for finding in findings:
+        if finding.file and not STORE_NAME.fullmatch(finding.file.partition("/")[0]):
+            way = "repair the storage" if finding.fault == Fault.READ else REPLACE_VOLUME
+            return f"a rebuild keeps the log and the other files outside the store, and {finding.cause}; {way}"
+    return None
+
+
+def flaw_of_source(source: Report, own: Report, room_bytes: float) -> str | None:
+    """Why a node may not copy the store of this peer."""
+    if source.is_damaged:
+        return NO_HEALTHY_LEADER
+    if source.node_id in (*source.differing, *own.differing):
+        return (
+            f"the last scan says that the data of node {source.node_id} differ from the majority's. Move the leader to "
+            "a node of the majority: kvorum leader move ID (docs/operations/runbooks.md#kvorumreplicasdiffer)"
+        )
+    if source.store_bytes > room_bytes:
+        return (
+            f"two stores don't fit: the new one needs {source.store_bytes / 1e6:,.0f} MB, and the volume has room for "
+            f"{max(0, room_bytes) / 1e6:,.0f} MB. Enlarge the volume, or {REPLACE_VOLUME}"
+        )
+    return None
+
+
+def flaw_of_turn(peers: Sequence[Report], own_id: NodeId) -> str | None:
+    """One node at a time. A node announces its attempt before it asks, so at least one of two sees the other."""
+    busy = [peer.node_id for peer in peers if peer.phase in Phase.RUNNING]
+    busy += [receiver for peer in peers for receiver in peer.receivers if receiver != own_id]
+    return f"node {busy[0]} is getting a new store, and one node may do so at a time; wait for it" if busy else None
