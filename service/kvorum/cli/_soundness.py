@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from kvorum.observe.sickness import describe_difference
+from kvorum.rebuild.report import Phase
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -31,8 +32,18 @@ def difference_lines(pages: Pages) -> list[str]:
 
 def damage_lines(pages: Pages) -> list[str]:
     """For each damaged node: what it has found, and what to do."""
-    damaged = {page["node_id"]: page["damage"] for page in pages.values() if "damage" in page}
+    damaged = {page["node_id"]: page for page in pages.values() if "damage" in page}
     return [
-        f"node {node_id} says that its data is damaged: {damage['cause']}\nwhat to do: {damage['advice']}"
-        for node_id, damage in sorted(damaged.items())
+        f"node {node_id} says that its data is damaged: {page['damage']['cause']}\n{_way_out(page)}"
+        for node_id, page in sorted(damaged.items())
     ]
+
+
+def _way_out(page: Mapping[str, Any]) -> str:
+    rebuild = page.get("rebuild", {})
+    if rebuild.get("phase") in Phase.RUNNING:
+        return "what to do: wait, because the node is rebuilding its store"
+    advice = f"what to do: {page['damage']['advice']}"
+    return (
+        f"{advice}\nits last attempt at a rebuild has ended: {rebuild['reason']}" if rebuild.get("reason") else advice
+    )

@@ -21,7 +21,7 @@ _OTHER_WAY: Final = (
     "A rebuild needs a node that runs this release, and a leader. For a node that cannot start, see "
     "docs/operations/rebuild.md#replace-the-volume-instead"
 )
-_GOES_ON: Final = "the rebuild may go on: check with kvorum status"
+_GOES_ON: Final = "the rebuild may go on: repeat the command to follow it"
 
 
 @command("member rebuild", cluster(timeout_option(120.0, "Seconds to wait while the rebuild makes no progress.")))
