@@ -100,10 +100,12 @@ def measure_kvorum(harness: Harness, store: Store, earlier_path: str | None = No
     settings = f"[scan]\ninterval_seconds = 0\n[mvcc]\nretention_seconds = {harness.options.retention}\n"
     with scratch(harness) as (data, backups):
         cluster = Kvorum(data, settings, name=EARLIER if earlier_path else OURS)
+        chores = dict(CHORES)
         if earlier_path:
+            del chores["rebuild"]  # that commit may lack the command
             for node in cluster.nodes:
                 node.environment["PYTHONPATH"] = earlier_path
-        return do_chores(harness, KvorumSite(cluster, backups, harness.options.patience), store, CHORES)
+        return do_chores(harness, KvorumSite(cluster, backups, harness.options.patience), store, chores)
 
 
 def measure_etcd(harness: Harness, store: Store) -> Rows:

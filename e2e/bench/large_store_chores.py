@@ -51,6 +51,13 @@ def replace(site: KvorumSite, timed: Timed) -> None:
         site.wait(lambda: votes(site.cluster, number), f"vote of node {number}")
 
 
+def rebuild(site: KvorumSite, timed: Timed) -> None:
+    """Have a running follower replace its store."""
+    number = site.cluster.endpoints.index(site.cluster.followers[0])
+    with timed():
+        site.command("member", "rebuild", number)
+
+
 def reclaim(site: KvorumSite, timed: Timed) -> None:
     """Have one node after the other sweep and rewrite its store."""
     site.wait(site.is_load_past_retention, "end of the load's retention")
@@ -101,6 +108,7 @@ CHORES: Final[dict[str, Callable[[KvorumSite, Timed], None]]] = {
     "backup": backup,
     "restore": restore,
     "replace": replace,
+    "rebuild": rebuild,
     "reclaim": reclaim,
     "scan": scan,
 }
