@@ -31,6 +31,7 @@ pytestmark = [
 
 LEADER, BACKUP, LIMIT = "kvorum_raft_is_leader", "kvorum_last_backup_timestamp_seconds", "kvorum:backup_max_age:seconds"
 COMMIT, APPLIED, WRITES = "kvorum_raft_commit_index", "kvorum_raft_applied_index", "kvorum_raft_proposals_total"
+SCANNED, REBUILT = "kvorum_scan_complete_timestamp_seconds", "kvorum_node_last_rebuild_timestamp_seconds"
 FIRST = 1_800_000_000_000_000
 HEALTHY = {
     "up": 1,
@@ -50,6 +51,11 @@ HEALTHY = {
     'kvorum_node_sick reason="disk"': 0,
     'kvorum_node_sick reason="cpu"': 0,
     "kvorum_node_aside": 0,
+    "kvorum_node_damaged": 0,
+    "kvorum_node_rebuilding": 0,
+    "kvorum_scan_replicas_differ": 0,
+    SCANNED: NOW - 3 * HOUR,
+    REBUILT: 0,
     "kvorum_health_check": 1,
     "kvorum_volume_free_bytes": 50,
     "kvorum_volume_size_bytes": 100,
@@ -63,6 +69,8 @@ HEALTHY = {
 SURVIVES, AGE = "Failures the cluster survives", "Age of the last backup"
 PLACEMENT, MACHINES = "Placement of the voters", 'kvorum_placement_failures_survived domain="machine"'
 ON_A, ON_B = (f'kvorum_placement_critical domain="machine" name="{name}"' for name in "ab")
+DAMAGE, REPLICAS = "Damaged nodes", "Data of the replicas"
+SCAN_AGE, REBUILD_AGE = "Age of the last complete scan", "Age of the last rebuild"
 NO_DATA = dict.fromkeys(TILES, "gray: no data")
 TWO_KEEP_UP = "green: k-0 keeps up; green: k-1 keeps up"
 NO_WRITES = {f'{WRITES} result="committed"': 7}
@@ -76,6 +84,10 @@ SITUATIONS = {
             AGE: "blue: 2 hours, 0 minutes",
             "Nodes up": "blue: 3",
             "Sick nodes": "green: cluster no sick node",
+            DAMAGE: "green: cluster no damage found",
+            REPLICAS: "green: no difference found",
+            SCAN_AGE: "blue: 3 hours, 0 minutes",
+            REBUILD_AGE: "green: never",
         }
         | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"}
         | {"Commits": "green: 12.0 wr/s", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
@@ -125,6 +137,13 @@ SITUATIONS = {
         | {"kvorum_node_aside": (1, 0, 0)},
         {"Sick nodes": "orange: k-0: disk stepped aside; red: k-2: cpu not aside"},
     ),
+    "two damaged nodes": (
+        {"kvorum_node_damaged": (1, 0, 1), "kvorum_node_rebuilding": (1, 0, 0)},
+        {DAMAGE: "orange: k-0 rebuilding; red: k-2 damaged"},
+    ),
+    "rebuilt": ({REBUILT: (0, NOW - 2 * HOUR, 0)}, {REBUILD_AGE: "blue: 2 hours, 0 minutes"}),
+    "replicas differ": ({"kvorum_scan_replicas_differ": (0, 1, 0)}, {REPLICAS: "red: differ"}),
+    "never scanned": ({SCANNED: 0}, {REPLICAS: "gray: not compared yet", SCAN_AGE: "gray: none yet"}),
     "a new read level rolls out": (
         {'kvorum_read_consistency_info level="leader"': (1, 1, None)}
         | {'kvorum_read_consistency_info level="local"': (None, None, 1)},

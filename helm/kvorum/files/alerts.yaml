@@ -262,6 +262,17 @@ groups:
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, or cannot read one of them.
           runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
 
+      # The time outlasts restarts, and the window bridges them. A node rebuilds itself at most once a day.
+      - alert: KvorumNodeRebuilt
+        expr: time() - max by (namespace, job, pod) (max_over_time(kvorum_node_last_rebuild_timestamp_seconds[10m]) > 0) < 86400
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: a kvorum node has rebuilt its store
+          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has rebuilt its store within the last day. Its disk may be failing.
+          runbook_url: docs/operations/runbooks.md#kvorumnoderebuilt
+
       - alert: KvorumReplicasDiffer
         expr: max by (namespace, job) (kvorum_scan_replicas_differ) == 1
         for: 1m

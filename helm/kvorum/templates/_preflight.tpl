@@ -24,8 +24,8 @@ grow: |-
 shrink: >-
   storage.size: the volumes have RUNNING, and cannot shrink to {{ .Values.storage.size }}. Nothing was changed. Set storage.size=RUNNING.
 quorum: >-
-  Not Ready: DOWN. This upgrade would stop a further pod, and the cluster would have no quorum until that one is back.
-  Nothing was changed. Repair first: {{ $kubectl }} describe pod DOWN.
+  Not Ready: DOWN. This upgrade would stop a further pod, and the cluster could have no quorum until that one is back.
+  Nothing was changed. {{ include "kvorum.preflight.repair" . }}
   Or accept the outage, for this upgrade only: {{ $set }}upgrade.force=GENERATION
 version: >-
   The image {{ include "kvorum.image" . }} cannot open the data: the cluster version is RUNNING, and the image knows up to NEWEST.
@@ -47,6 +47,12 @@ pending: |-
   Helm leaves this rollback pending, and takes no upgrade until you delete its record. Flux needs no such step.
 
     {{ $kubectl }} delete secret -l owner=helm,name={{ .Release.Name }},status=pending-rollback
+{{- end -}}
+
+{{/* kvorum's Events are on the StatefulSet. A pod's own Events say only why it does not run. */}}
+{{- define "kvorum.preflight.repair" -}}
+{{- $describe := printf "kubectl -n %s describe" .Release.Namespace -}}
+Repair first. If a pod runs, its node may be damaged or waiting: {{ $describe }} statefulset {{ include "kvorum.fullname" . }}. If a pod does not run: {{ $describe }} pod DOWN.
 {{- end -}}
 
 {{- define "kvorum.tlsStep" -}}{{ ternary "none" .Values.tls.peers (eq .Values.tls.mode "none") }}{{- end -}}
@@ -142,7 +148,7 @@ whether Helm would roll back. So this refuses only if that would cost the quorum
 {{- $generation := toString $live.metadata.generation -}}
 {{- $outage := and (lt $stored $plan.running) (gt (mul 2 $ready) $plan.running) (ge (len $down) (max 1 (div (sub $stored 1) 2))) -}}
 {{- if and $outage (not (has (toString $root.Values.upgrade.force) (list "true" $generation))) -}}
-{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. Repair first. Or keep the %d pods: upgrade without automatic rollback, and with %supgrade.force=%s" (join " " $down) $risk $plan.replicas (include "kvorum.set" $root) $generation) -}}
+{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. %s Or keep the %d pods: upgrade without automatic rollback, and with %supgrade.force=%s" (join " " $down) $risk (include "kvorum.preflight.repair" $root | replace "DOWN" (join " " $down)) $plan.replicas (include "kvorum.set" $root) $generation) -}}
 {{- end -}}
 WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
 {{- end -}}

@@ -22,6 +22,7 @@ from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_page
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
+from kvorum.observe import obstacles
 from kvorum.observe._placement import Placement, describe_placement
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
@@ -86,7 +87,7 @@ async def _why_no_leader(nodes: list[Node]) -> str:
     problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
     lines = [without_leader(nodes) + problem]
     for endpoint, page in (await read_pages(nodes)).items():
-        lines += status_pages.reasons(endpoint, page)
+        lines += obstacles.reasons(endpoint, page)
     return "\n".join(lines)
 
 

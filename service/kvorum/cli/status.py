@@ -19,16 +19,15 @@ from kvorum.cli.status_pages import (
     cluster_version,
     different_clusters,
     find_placement,
-    is_full,
     read_consistency,
     read_pages,
-    reasons,
 )
 from kvorum.cli.target import Target, cluster
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
 from kvorum.observe._placement import describe_placement
+from kvorum.observe.obstacles import is_full, reasons
 from kvorum.observe.sickness import describe_sickness
 from kvorum_client import NodeStatus
 
@@ -146,6 +145,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
         *_sick_lines(nodes),
         *damage_lines(pages),
         *difference_lines(pages),
+        *_unready_lines(pages),
         *_stopping_lines(pages),
         *_certificate_lines(pages),
     ):
@@ -176,6 +176,16 @@ def _sick_lines(nodes: Sequence[Node]) -> Iterator[str]:
 def _certificate_lines(pages: Pages) -> Iterator[str]:
     for node_id in sorted({page["node_id"] for page in pages.values() if page.get("certificate_unusable")}):
         yield f"node {node_id} has unusable certificate files; its log says why. Replace the files before any restart"
+
+
+def _unready_lines(pages: Pages) -> Iterator[str]:
+    """The fault tolerance counts votes, but a disruption budget counts Ready pods."""
+    if not find_placement(pages):
+        return
+    running = [page for page in pages.values() if "kubernetes" in page and not page.get("stopping")]
+    unready = {page["kubernetes"]["pod"] for page in running if not all(page.get("checks", {}).values())}
+    for pod in sorted(unready):
+        yield f"pod {pod} is not Ready, so the disruption budget can block the drain of another pod's machine"
 
 
 def _stopping_lines(pages: Pages) -> Iterator[str]:

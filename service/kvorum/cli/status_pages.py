@@ -145,22 +145,3 @@ def access_lines(closed: bool | None, problems: list[str]) -> list[str]:
     """The same for people."""
     state = {True: ["closed: a request needs a right"], False: ["open: everybody may do everything"], None: []}
     return [f"access: {line}" for line in (*state[closed], *problems)]
-
-
-def is_full(page: Mapping[str, Any]) -> bool:
-    """Whether a node says that its disk is full."""
-    return page.get("checks", {}).get("disk_space") is False
-
-
-def reasons(endpoint: str, page: Mapping[str, Any]) -> list[str]:
-    """Why the node at this endpoint takes no part in its cluster; empty if it does."""
-    found = [f"{endpoint}: {page['advice']}"] if page.get("advice") else []
-    found += [f"{endpoint} waits for {page['waits_for']}"] if page.get("waits_for") else []
-    if is_full(page):
-        found.append(f"{endpoint}: its disk is full; it goes on by itself when there is space")
-    if page.get("called_from_cluster"):
-        other = page["called_from_cluster"]
-        found.append(f"{endpoint} is listed in cluster {other} too: clients of one may write to the other")
-    return found + [
-        f"node {peer} refuses {endpoint}, because {why}" for peer, why in page.get("refused_by", {}).items()
-    ]

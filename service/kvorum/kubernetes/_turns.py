@@ -50,6 +50,10 @@ class Seat(Protocol):
         """The member was heard just now."""
 
     @property
+    def damaged(self) -> bool:
+        """The member says that its data is damaged."""
+
+    @property
     def pod(self) -> PodState | None:
         """None: not known."""
 
@@ -62,7 +66,7 @@ def awaited_by_restart(own: NodeId, seats: Sequence[Seat]) -> list[NodeId]:
     that cannot be read may serve, so a failed call of the API ends no wait.
     """
     voters = [seat for seat in seats if seat.voter]
-    if len(voters) < TOLERANT_VOTERS_MIN or not any(seat.pod is None or seat.pod.serves for seat in voters):
+    if len(voters) < TOLERANT_VOTERS_MIN or not any(map(_is_in_service, voters)):
         return []
     return _awaited(own, voters, seats_afterwards=len(voters))
 
@@ -87,9 +91,16 @@ def _outlasts(other: Seat, own: Seat) -> bool:
     """Whether the other voter runs, and goes on running until this node has had its turn."""
     if not other.reachable:
         return False
-    if other.pod is None or other.pod.serves:
+    is_deleted = other.pod is not None and other.pod.deleted_at is not None
+    return _turn(other) > _turn(own) if is_deleted else _is_in_service(other)
+
+
+def _is_in_service(seat: Seat) -> bool:
+    """A damaged node is not Ready while the others can spare it. But it votes, and returns when they need it."""
+    if seat.pod is None or seat.pod.serves:
         return True
-    return other.pod.deleted_at is not None and _turn(other) > _turn(own)
+    pod_stays = seat.pod.uid is not None and seat.pod.deleted_at is None
+    return pod_stays and seat.damaged and seat.reachable
 
 
 def _turn(seat: Seat) -> tuple[float, int]:

@@ -92,6 +92,7 @@ class Seat:
     """Age of its process, as reported."""
     pod: PodState | None = None
     """None: not known. Only a stopping node reads it."""
+    damaged: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,12 +180,13 @@ def find_heir(own: NodeId, intent: Intent | None, seats: Iterable[Seat]) -> Node
     The next leader when this node stops: a wanted voter that can be reached and has caught up.
 
     Of several, the one that started last: in a rollout it was restarted already, so leadership can stay there.
+    A damaged voter comes last, because it would hand over again.
     """
     if intent is None or not intent.counts:
         return None
     wanted = [seat for seat in seats if seat.node_id != own and intent.wants(seat.node_id)]
     heirs = [seat for seat in wanted if seat.voter and seat.reachable and seat.caught_up]
-    return min(heirs, key=lambda seat: seat.uptime_s).node_id if heirs else None
+    return min(heirs, key=lambda seat: (seat.damaged, seat.uptime_s)).node_id if heirs else None
 
 
 def watch_absences(

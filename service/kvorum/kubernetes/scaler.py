@@ -23,6 +23,7 @@ from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
+from kvorum.core.status import Sickness
 from kvorum.kubernetes._own_pod import OwnPod
 from kvorum.kubernetes._places import Places, placement_metrics
 from kvorum.kubernetes.client import Failure, Reason
@@ -41,6 +42,7 @@ from kvorum.kubernetes.decision import (
 )
 from kvorum.kubernetes.events import Events
 from kvorum.kubernetes.sick_events import SickEvents
+from kvorum.kubernetes.wait_events import WaitEvents
 from kvorum.observe.metrics import Metric, gauge
 
 if TYPE_CHECKING:
@@ -126,6 +128,7 @@ class Scaler:
         self.events = Events(pod, clock)
         self.is_certificate_unusable: Callable[[], bool] = lambda: False
         self._sick_events = SickEvents(pod, self.events)
+        self._wait_events = WaitEvents(pod, self.events)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._left: asyncio.Future[bool] = loop.create_future()
@@ -238,6 +241,7 @@ class Scaler:
             if self._stopping_at is None:
                 await self._keep_records(self._api)
                 await self._look_at_places(self._api)
+                self._look_at_waits()
             self._sick_events.look(self._consensus.status.report(), self._clock())
             if self._intent is not None and not self._failures:  # Events wait while the API server is out of reach
                 await self.events.send(self._api, self._intent.uid)
@@ -303,6 +307,10 @@ class Scaler:
             self._checked(_PLACE, await self._places.read(api))
         self._places.report()
 
+    def _look_at_waits(self) -> None:
+        advice = self._standing.advice if self._standing.leader is None else ""
+        self._wait_events.look({**self._cluster.status(), "advice": advice}, self._clock())
+
     def _checked(self, what: str, answer: T | Failure, next_step: str = "none: it is tried again") -> T | None:
         """
         The answer of a call.
@@ -335,6 +343,7 @@ class Scaler:
         between_reports_s = 0.0 if self._standing.is_leader else consensus.settings.health_check_interval_s
         reachable = consensus.contacts.reachable(now, consensus.contacts.silent_s + between_reports_s)
         reports = consensus.contacts.reports
+        damaged = {each.node_id for each in consensus.status.report().members if each.sickness == Sickness.DAMAGED}
         matches, committed = machine.matches(), machine.commit_index
         return tuple(
             Seat(
@@ -345,6 +354,7 @@ class Scaler:
                 pod_absent=self._absent.get(node_id),
                 uptime_s=reports[node_id].uptime_ms / 1000 if node_id in reports else float("inf"),
                 pod=self._pod_states.get(node_id),
+                damaged=node_id in damaged,
             )
             for member in self._standing.members.members
         )

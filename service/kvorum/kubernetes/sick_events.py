@@ -6,8 +6,7 @@ A node reports itself. The leader reports the other members too, because a sick 
 
 from __future__ import annotations
 
-import math
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.status import Health, Sickness
@@ -31,8 +30,10 @@ SILENT_S: Final = 30.0
 class _Episode:
     """Trouble that was reported, until its end is reported."""
 
-    is_relapse: bool
+    recent_troubles: set[str]
+    """What the node had recovered from shortly before this episode."""
     unwell_at: float
+    troubles: set[str] = field(default_factory=set)
 
 
 class SickEvents:
@@ -42,7 +43,8 @@ class SickEvents:
         self._pod = pod
         self._events = events
         self._episodes: dict[NodeId, _Episode] = {}
-        self._recovered_at: dict[NodeId, float] = {}
+        self._recoveries: dict[NodeId, tuple[float, set[str]]] = {}
+        """When each node recovered last, and from what."""
 
     def look(self, report: NodeReport, now: float) -> None:
         """Queue the Events that this report calls for."""
@@ -55,27 +57,39 @@ class SickEvents:
 
     def _report_trouble(self, member: MemberStatus, now: float) -> None:
         if member.sickness == Sickness.DAMAGED:
-            advice = advise_on_damage(self._pod, member.node_id)
-            reason, text = "NodeDamaged", f"{self._name(member)} has damaged data: {advice}"
+            reason, text = "NodeDamaged", self._describe_damage(member)
         elif member.sickness:
             reason, text = "NodeSick", describe_sickness(self._name(member), member.sickness, aside=member.aside)
         elif (member.last_contact_age_s or 0) > SILENT_S:
             reason, text = "NodeUnreachable", f"{self._name(member)} does not answer: it is down, frozen or cut off."
         else:
             return
-        is_relapse = now - self._recovered_at.get(member.node_id, -math.inf) < PERIOD_S
-        episode = self._episodes.setdefault(member.node_id, _Episode(is_relapse, now))
+        episode = self._episodes.setdefault(member.node_id, _Episode(self._recent_troubles(member.node_id, now), now))
+        trouble = member.sickness or Health.UNREACHABLE
+        episode.troubles.add(trouble)
         # Without words of its own, a relapse would be left out as a repetition.
-        again = " It had recovered only minutes before." if episode.is_relapse else ""
+        again = " It had recovered only minutes before." if trouble in episode.recent_troubles else ""
         self._events.add(reason, text + again, warning=True)
+
+    def _describe_damage(self, member: MemberStatus) -> str:
+        """A peer does not tell the cause of its damage, so the text covers both causes."""
+        return (
+            f"{self._name(member)} has damaged data, or cannot read a file. It still votes. "
+            "`kvorum status` names the cause. After a failed read, keep the volume and repair the storage. "
+            f"After a wrong checksum, {advise_on_damage(self._pod, member.node_id)}."
+        )
+
+    def _recent_troubles(self, node_id: NodeId, now: float) -> set[str]:
+        recovered_at, troubles = self._recoveries.get(node_id, (now, set()))
+        return troubles if now - recovered_at < PERIOD_S else set()
 
     def _report_recovery(self, member: MemberStatus, now: float) -> None:
         episode = self._episodes[member.node_id]
         if member.sickness or member.health != Health.HEALTHY or (member.last_contact_age_s or 0) > HEARD_S:
             episode.unwell_at = now
-        elif not episode.is_relapse or now - episode.unwell_at >= PERIOD_S:
+        elif not episode.recent_troubles or now - episode.unwell_at >= PERIOD_S:
             del self._episodes[member.node_id]
-            self._recovered_at[member.node_id] = now
+            self._recoveries[member.node_id] = (now, episode.troubles)
             self._events.add("NodeRecovered", f"{self._name(member)} is healthy again.")
 
     def _name(self, member: MemberStatus) -> str:

@@ -1012,6 +1012,33 @@ tests:
         alertname: KvorumNodeDamaged
         exp_alerts: []
 
+  # KvorumNodeRebuilt: A node is rebuilt in minute 10, and is down in minute 20. Its peer was never rebuilt.
+  - interval: 5m
+    input_series:
+      - {series: 'kvorum_node_last_rebuild_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 0 0 600 600 stale 600x5}
+      - {series: 'kvorum_node_last_rebuild_timestamp_seconds{namespace="db", job="bad", pod="k-1"}', values: 0x10}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KvorumNodeRebuilt
+        exp_alerts: []
+      - eval_time: 22m
+        alertname: KvorumNodeRebuilt
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0}
+            exp_annotations:
+              summary: a kvorum node has rebuilt its store
+              description: Node k-0 of db/bad has rebuilt its store within the last day. Its disk may be failing.
+              runbook_url: docs/operations/runbooks.md#kvorumnoderebuilt
+
+  # KvorumNodeRebuilt: The alert ends after a day.
+  - interval: 5m
+    input_series:
+      - {series: 'kvorum_node_last_rebuild_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 1x290}
+    alert_rule_test:
+      - eval_time: 24h2m
+        alertname: KvorumNodeRebuilt
+        exp_alerts: []
+
   # KvorumReplicasDiffer: A scan finds a difference, and a volume is replaced.
   - interval: 1m
     input_series:

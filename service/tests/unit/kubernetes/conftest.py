@@ -94,6 +94,7 @@ class FakeConsensus:
         self.cluster_id = bytes(16)
         self.term = 3
         self.sick = {}
+        self.advice = ""
 
     def contact_age_s(self):
         return 0.1
@@ -153,6 +154,10 @@ class GrantingCluster(Cluster):
         self._leaving = False
         self.changes = []
         self.grants = True
+        self.page = {}
+
+    def status(self):
+        return self.page
 
     @property
     def leaving(self):

@@ -301,6 +301,33 @@ def test_lower_node_is_added_and_higher_one_removed_first() -> None:
     assert (3, 4) == (grown.node_id, shrunk.node_id)
 
 
+DAMAGED = Seat(0, damaged=True, pod=PodState(uid="unready"))
+
+
+@pytest.mark.parametrize(
+    ("damaged", "other_pod", "missing"),
+    [
+        pytest.param(DAMAGED, SERVES, (), id="answers"),
+        pytest.param(DAMAGED, LATER, (), id="first in line"),
+        pytest.param(DAMAGED, EARLIER, (1,), id="second in line"),
+        pytest.param(replace(DAMAGED, reachable=False), SERVES, (0,), id="silent"),
+        pytest.param(replace(DAMAGED, pod=replace(EARLIER, uid="unready")), SERVES, (0,), id="stops first"),
+        pytest.param(replace(DAMAGED, pod=PodState()), SERVES, (0,), id="deleted by force"),
+    ],
+)
+def test_damaged_voter_counts_while_it_answers_and_its_pod_stays(damaged, other_pod, missing) -> None:
+    """Node 2 restarts."""
+    seats = (damaged, Seat(1, pod=other_pod), Seat(2, pod=OWN))
+    decision = decide(replace(LEAVER, intent=Intent(3), seats=seats))
+    assert (decision.step, decision.missing) == (Step.WAIT if missing else Step.STOP, missing)
+
+
+def test_leader_prefers_an_undamaged_heir() -> None:
+    """Also if the damaged voter has started last."""
+    seats = (replace(DAMAGED, uptime_s=1), *voters(1, 2))
+    assert decide(replace(LEAVER, leads=True, intent=Intent(3), seats=seats)).node_id == 1
+
+
 def test_leader_hands_over_to_a_voter_that_stays() -> None:
     """Leadership goes at once to where it can stay: not to the next one that leaves."""
     decision = decide(replace(LEAVER, leads=True, intent=WANT_2, seats=(Seat(0, reachable=False), *voters(1, 2))))

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from kvorum.cli.status import _unready_lines
 from kvorum.cli.status_pages import find_placement
 from kvorum.core.cluster import Configuration
 from kvorum.kubernetes._places import LASTING_S, REREAD_S, Places
@@ -57,6 +58,22 @@ def test_status_believes_the_node_that_hears_most_voters():
     views = [{}, *({"placement": {"machine": spread_of(each)}} for each in ("abC", "abc"))]
     pages = {str(number): {"kubernetes": view} for number, view in enumerate(views)}
     assert [*describe_placement(find_placement(pages))] == ["fault tolerance: 1 of 3 machines may fail"]
+
+
+def test_status_warns_that_an_unready_voter_can_block_a_drain():
+    """A machine may fail all the same. A stopping pod has a line of its own."""
+    placement = {"machine": spread_of("abc")}
+    states = [
+        {"checks": {"serving": True}},
+        {"checks": {"undamaged": False}},
+        {"checks": {"serving": False}, "stopping": True},
+    ]
+    pods = {POD.name_of(number): state for number, state in enumerate(states)}
+    pages = {pod: state | {"kubernetes": {"pod": pod, "placement": placement}} for pod, state in pods.items()}
+
+    (line,) = _unready_lines(pages)
+
+    assert line.startswith("pod kv-1 is not Ready, so the disruption budget can block the drain")
 
 
 @pytest.fixture

@@ -49,12 +49,23 @@ async def test_follower_reports_itself_and_no_other_node():
     assert recovered == ("Normal", "node 2 (pod kv-2) is healthy again.")
 
 
-async def test_event_of_a_damaged_node_has_the_commands_that_replace_its_volume():
-    """The leader names the pod and the claim of its peer."""
+async def test_event_of_a_damaged_node_has_the_command_that_rebuilds_it():
+    """The leader does not know whether a read error will pass, so it advises no deletion."""
     node = Reporter()
     assert await node.sees({1: {"sickness": "damaged", "aside": True}}) == ["NodeDamaged"]
-    delete = f"kubectl -n {POD.namespace} delete"
-    assert f"{delete} pvc data-kv-1 --wait=false && {delete} pod kv-1" in node.sent[0]["message"]
+    message = node.sent[0]["message"]
+    assert f"kubectl -n {POD.namespace} exec kv-1 -c kvorum -- kvorum member rebuild 1" in message
+    assert "After a failed read, keep the volume" in message
+    assert "delete" not in message
+
+
+async def test_only_the_same_trouble_is_called_a_relapse():
+    """A node was slow, and is then damaged, silent, and slow again."""
+    node = Reporter()
+    for state in (SICK, {}, {"sickness": "damaged"}, {"last_contact_age_s": 40}, SICK):
+        await node.sees({1: state})
+
+    assert ["had recovered" in event["message"] for event in node.sent] == [False, False, False, False, True]
 
 
 async def test_leader_reports_a_peer_and_its_recovery_even_as_a_follower():

@@ -59,6 +59,18 @@ async def test_waiting_pod_warns_once_with_its_deadline_and_the_missing_pod(stop
     assert before <= datetime.fromisoformat(status["stop_deadline"]).timestamp() - scaling.LEAVE_S <= time.time()
 
 
+async def test_pod_does_not_wait_for_a_damaged_voter_that_answers(stop, server):
+    """kv-1 is not Ready."""
+    server.put(pod_path("kv-1"), {"metadata": {"uid": "damaged"}})
+    pod = stop(deletionTimestamp="2999-01-01T00:00:00Z")
+    pod.consensus.contacts.heard(1, float("inf"))
+    pod.consensus.sick = {1: {"sickness": "damaged"}}
+
+    await eventually(pod.stopping.done)
+
+    assert server.events == []
+
+
 async def test_short_grace_period_is_the_deadline(stop, server):
     """The kubelet kills the pod before the wait is over."""
     stop(deletionTimestamp="2020-01-01T00:00:30Z")
