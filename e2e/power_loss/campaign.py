@@ -53,6 +53,7 @@ SCENES = {
     "busy-raft": (partial(scenes.busy, nodes=3), 8),
     "busy-paxos": (partial(scenes.busy, nodes=3, algorithm="paxos"), 4),
     "install": (scenes.install, 12),
+    "rebuild": (scenes.rebuild, 12),
     "save": (scenes.save, 10),
     "restore": (scenes.restore, 20),
     "relocate": (scenes.relocate, 10),

@@ -93,6 +93,24 @@ def install(rig: Rig, rounds: int) -> None:
         rig.recover()
 
 
+def rebuild(rig: Rig, rounds: int) -> None:
+    """A node rebuilds its store. Only that node and one peer have the last commits, and the peer returns last."""
+    rig.reset(3)
+    rig.serve()
+    holder, late, rebuilt = rig.nodes
+    for call in _fatal_calls(rig, rounds):
+        rig.write(rig.url, 15)
+        rig.compact_log(rebuilt)
+        late.stop()
+        rig.write(rig.url, 3)
+        rig.breaker.arm(rig.volumes[2].path, call, counts_appends=False)
+        rig.command("member", "rebuild", "2", "--endpoints", holder.endpoint)
+        rig.cut_power()
+        rig.start([late, rebuilt])
+        rig.audit(rig.url)
+        rig.recover()
+
+
 def save(rig: Rig, rounds: int) -> None:
     """A snapshot is saved from a stopped node's directory. The directory stays whole; the file is whole or absent."""
     file, kept = rig.volumes[0].path / "saved", rig.folder / "saved"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import Condition
@@ -87,8 +88,8 @@ async def _live_with_damage(world: World, node_ids: tuple[NodeId, ...], seconds:
                 process.staging.engine.compact()
 
 
-async def _wrong_checksum(world: World) -> bool:
-    """Corrupt tables of one node, perhaps restart that node, and then replace it. This can cost its vote."""
+async def wrong_checksum(world: World, treat: Callable[[World, NodeId], Awaitable[None]]) -> bool:
+    """Corrupt tables of one node, treat that node, and replace it if the damage is left. This can cost its vote."""
     process = victim(world)
     if process is None or world.changing or len(world.members().voters) < len(world.node_ids):
         return False
@@ -102,7 +103,7 @@ async def _wrong_checksum(world: World) -> bool:
         process.staging.engine.folder.corrupt = _draw_tables(world, process)
         failures = process.disk.volume.failures
         failures_before = len(failures)
-        await _neglect(world, node_id)
+        await treat(world, node_id)
         return await _replace_damaged_node(world, node_id) and len(failures) > failures_before
     finally:
         world.changing = False
@@ -158,5 +159,5 @@ def _is_sound(process: Process | None) -> bool:
 
 KINDS: Final[dict[str, Callable[[World], Awaitable[bool]]]] = {
     READ_ERRORS: _read_errors,
-    WRONG_CHECKSUM: _wrong_checksum,
+    WRONG_CHECKSUM: partial(wrong_checksum, treat=_neglect),
 }

@@ -122,6 +122,7 @@ class MemoryEngine:
         self.folder = StoreFolder()
         self.stopped_by = ""
         """The status of a failed compaction. Writes and flushes fail with it until the engine is opened again."""
+        self.file_bytes = 0
         self.stalled = False
         self.full = False
         self.refusing = False
@@ -221,8 +222,8 @@ class MemoryEngine:
             raise rocksdb_failure(self.stopped_by, self.stopped_by)
 
     def files(self) -> EngineFiles:
-        """There are none, so a sweep is always due."""
-        return EngineFiles(0, float("inf"))
+        """There are none unless a test sets ``file_bytes``, so a sweep is always due."""
+        return EngineFiles(self.file_bytes, float("inf"))
 
     def row_bytes(self) -> int:
         """Bytes of all keys and values."""

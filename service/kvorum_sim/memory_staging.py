@@ -6,6 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kvorum_sim.memory_engine import MemoryEngine
+from kvorum_sim.steps import Barrier, Step
 from kvorum_sim.volume import StoreFolder
 
 if TYPE_CHECKING:
@@ -28,10 +29,12 @@ class MemoryStaging:
         self.engine = engine
         self.installed = installed
         self.delay_s = delay_s
+        self.barrier = Barrier()
         self._staged: MemoryEngine | None = None
 
     async def begin(self) -> StorageEngine:
         """An empty engine."""
+        await self.barrier.cross(Step.BEGIN)
         await asyncio.sleep(self.delay_s)
         self._staged = MemoryEngine()
         self._staged.folder = StoreFolder(self.engine.folder.volume, self.engine.folder.number + 1)
@@ -39,19 +42,23 @@ class MemoryStaging:
 
     async def seal(self) -> None:
         """Flush what is staged."""
+        await self.barrier.cross(Step.SEAL)
         await asyncio.sleep(self.delay_s)
         assert self._staged is not None
         self._staged.flush()
 
     async def commit(self, manifest: Manifest | None) -> None:
         """Replace the store by the staged one, at some moment during the delay."""
+        await self.barrier.cross(Step.COMMIT)
         await asyncio.sleep(self.delay_s / 2)
         assert self._staged is not None
         self.engine, self.installed, self._staged = self._staged, manifest, None
+        await self.barrier.cross(Step.COMMITTED)
         await asyncio.sleep(self.delay_s / 2)
 
     async def settle(self) -> None:
         """Note that the log was reset too."""
+        await self.barrier.cross(Step.SETTLE)
         await asyncio.sleep(self.delay_s)
         self.installed = None
 

@@ -12,6 +12,7 @@ import random
 from contextlib import aclosing
 from copy import deepcopy
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, Protocol, cast
 
 from kvorum.app.rooms import connect_rooms
@@ -32,6 +33,9 @@ from kvorum_sim.marks import SimulatedMarks, judge_mark
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging
 from kvorum_sim.process_loop import ProcessLoop
+from kvorum_sim.rebuild_judge import JudgedRebuilder
+from kvorum_sim.rebuild_site import SimulatedSite
+from kvorum_sim.steps import Step
 from kvorum_sim.volume import Volume
 
 if TYPE_CHECKING:
@@ -51,6 +55,7 @@ if TYPE_CHECKING:
     from kvorum.core.operations import Applied
     from kvorum.core.ports import Greeting, PeerHandler, RecoveredLog
     from kvorum.core.snapshot import Manifest
+    from kvorum.statemachine.upkeep.transfer import Import
     from kvorum.thrift.server import ThriftServer
     from kvorum_sim.disk import LogDisk, Shadow
     from kvorum_sim.loop import VirtualLoop
@@ -143,6 +148,22 @@ class _WatchedExecutor(KvStoreExecutor):
         if seconds := disk.slow_store_s + disk.apply_s_per_byte * entry_bytes(entries):
             self._process.loop.block(seconds)
         return super().apply(entries)
+
+    def take_over(self, other: KvStoreExecutor) -> None:
+        self._process.rebuilder.judge_switch(partial(super().take_over, other))
+
+
+def _watch_copy(process: Process) -> None:
+    """Put the process's barrier between the rows of a snapshot and its end."""
+    snapshots = process.consensus.snapshots
+    store = snapshots._store  # noqa: SLF001 - the only door of chunks
+
+    async def watched_store(incoming: Import, chunk: bytes) -> None:
+        await store(incoming, chunk)
+        if incoming.check.rows:
+            await process.staging.barrier.cross(Step.COPY)
+
+    snapshots._store = watched_store  # type: ignore[method-assign] # noqa: SLF001
 
 
 def _watch_manager(process: Process, witness: Witness) -> None:
@@ -271,6 +292,10 @@ class Disk:
     apply_s_per_byte: float = 0.0
     """The same for each byte of the group; it gives the node a capacity."""
     volume: Volume = field(default_factory=Volume)
+    last_rebuild_ms: int = 0
+    """The date that the node has recorded."""
+    last_switch_ms: int = 0
+    """For the judge: when a rebuild has last replaced the store."""
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
@@ -302,6 +327,7 @@ class Bounds:
     """The consensus algorithm of all nodes."""
     earlier: frozenset[NodeId] = frozenset()
     """Nodes whose first process runs an earlier release, without cluster versions; later ones run this release."""
+    rebuild_damaged: bool = False
 
 
 class Process:
@@ -349,6 +375,7 @@ class Process:
         self._watch_links(witness)
         self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
         self.damage = Damage(SimulatedMarks(self.staging, disk.log.files), "replace its disk", self.logger)
+        dependencies = self._dependencies(chance)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             ConsensusSettings(
                 node_id=node_id,
@@ -359,7 +386,7 @@ class Process:
                 flush_entries=bounds.flush_entries,
                 cluster_version_max=BASE if self.earlier else NEWEST,
             ),
-            self._dependencies(chance),
+            dependencies,
             self.executor,
             RoutingSettings(),
             listed,
@@ -368,7 +395,10 @@ class Process:
         self.damage.attach(self.consensus)
         self.consensus.after_tick.append(self._tick_damage)
         self.loop.ends_process = self._ends_for_damage
+        self.site = SimulatedSite(self)
+        self.rebuilder = JudgedRebuilder(self, dependencies, witness, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)
+        _watch_copy(self)
         self._clients = clients
         self.server: ThriftServer | None = None
         """Its Thrift edge, once it listens; None if the clients of this run call the routing directly."""
@@ -444,6 +474,7 @@ class Process:
     async def _stop(self) -> None:
         """Stop in the same order as `app.node`."""
         self.consensus.standing.stops_soon = True
+        await self.rebuilder.stop()
         await self.cluster.membership.handover.hand_over()
         if self.server is not None and self._clients is not None:
             self._clients.close(self.node_id)

@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, damage, nemesis, sick_nodes
+from kvorum_sim import births, damage, nemesis, rebuilds, sick_nodes
 from kvorum_sim.applications import Applications
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cache.programs import PAUSE_S
@@ -57,8 +57,11 @@ CACHE_EVERY: Final = 12
 """One seed in this many runs programs that use the memory cache. Every second of them is about witnesses."""
 DAMAGE_EVERY: Final = 5
 """One seed in this many adds damage of running nodes to its mix of faults."""
+REBUILD_PERIOD: Final = 20
+REBUILD_REMAINDERS: Final = (5, 13, 15)
+"""These seeds of each period add rebuilds."""
 DAMAGE_FROM: Final = 24
-"""Lower seeds have no damage: seeded bugs rely on their histories."""
+"""Lower seeds have neither: seeded bugs rely on their histories."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +107,7 @@ class Scenario:
         """One to three kinds of fault; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
         drawn = _with_slow_nodes(seed, _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3)))))
-        drawn = _with_damage(seed, drawn)
+        drawn = _with_rebuilds(seed, _with_damage(seed, drawn))
         programs = edge is not False and _has_programs(seed, kinds)
         edge = _has_edge(seed, kinds) if edge is None else edge
         if edge:
@@ -115,7 +118,8 @@ class Scenario:
             retain_entries=chance.choice((5, 20, 100, 10_000)),
             flush_entries=chance.choice((10, 30, 100, 50_000)),
             algorithm=algorithm,
-            earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed),
+            earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed, kinds),
+            rebuild_damaged=rebuilds.AUTOMATIC in kinds,
         )
         nodes, faults = chance.choice((3, 3, 3, 5)), chance.randrange(10, 16) / max(1, len(kinds))
         return cls(
@@ -163,7 +167,8 @@ class Scenario:
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
 
-_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS})
+_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS, *rebuilds.KINDS})
+_COSTING_A_VOTE: Final = frozenset({"churn", "lost disk", "restored disk"})
 
 
 def _met_by_the_store(seed: int, kinds: list[str]) -> tuple[str, ...]:
@@ -182,15 +187,28 @@ def _with_damage(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     """By the seed's number, add read errors, wrong checksums, or both."""
     if seed < DAMAGE_FROM or seed % DAMAGE_EVERY != 4:
         return kinds
-    if not {"churn", "lost disk", "restored disk"}.isdisjoint(kinds):
+    if not _COSTING_A_VOTE.isdisjoint(kinds):
         # Only one fault at a time may cost a vote, so a wrong checksum would keep these from taking effect.
         return tuple(sorted((*kinds, damage.READ_ERRORS)))
     mixes = ([damage.READ_ERRORS], [damage.READ_ERRORS], [damage.WRONG_CHECKSUM], list(damage.KINDS))
     return tuple(sorted((*kinds, *random.Random(f"damage {seed}").choice(mixes))))
 
 
-def _earlier(seed: int) -> frozenset[int]:
+def _with_rebuilds(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
+    """By the seed's number, add one kind of rebuild, and to a third of those histories read errors."""
+    if seed < DAMAGE_FROM or seed % REBUILD_PERIOD not in REBUILD_REMAINDERS:
+        return kinds
+    chance = random.Random(f"rebuilds {seed}")
+    added = [chance.choice(list(rebuilds.KINDS)) if _COSTING_A_VOTE.isdisjoint(kinds) else rebuilds.OF_SOUND_NODE]
+    if chance.random() < 1 / 3:
+        added.append(damage.READ_ERRORS)
+    return tuple(sorted((*kinds, *added)))
+
+
+def _earlier(seed: int, kinds: tuple[str, ...]) -> frozenset[int]:
     """Nodes that start with the earlier release: some or all of them, in half of the histories."""
+    if not rebuilds.KINDS.keys().isdisjoint(kinds):
+        return frozenset()  # that release cannot rebuild
     chance = random.Random(f"releases {seed}")
     return frozenset(chance.sample(range(3), chance.choice((0, 0, 0, 1, 2, 3))))
 

@@ -63,6 +63,11 @@ class Volume:
         self.failures: list[tuple[Fault, str]] = []
         """The fault and the file of every read that has failed."""
 
+    @property
+    def has_met_wrong_checksum(self) -> bool:
+        """Whether any read has, in whichever store."""
+        return any(fault == Fault.CHECKSUM for fault, _ in self.failures)
+
     @contextmanager
     def spared(self) -> Iterator[None]:
         """No read fails in this block: for the judges' own reads."""
@@ -123,6 +128,12 @@ class StoreFolder:
             volume.failures.append((Fault.CHECKSUM, file))
             return f"Corruption: block checksum mismatch in /simulated/{file} offset 0 size 4096"
         return ""
+
+    def check_tables(self) -> None:
+        """Raises for the first bad table, as a scan does."""
+        if self.bad_tables:
+            status = self.read_table(min(self.bad_tables))
+            raise rocksdb_failure(status, status)
 
     def read_keys(self, keys: Iterable[bytes]) -> None:
         """Raises if a key lies in a bad table."""

@@ -57,6 +57,8 @@ _PROBES_OF_EVENTS: Final = {
     "the data of this node were restored": Probe.COPY_DOUBTED,
     "the damaged store takes no more writes": Probe.STUCK,
     "a read error has passed": Probe.READ_ERROR_PASSED,
+    "NodeRebuilt": Probe.REBUILT,
+    "RebuildFailed": Probe.REBUILD_FAILED,
 }
 """By the beginning of a log line."""
 
