@@ -392,9 +392,7 @@ class Process:
             listed,
             first_index,
         )
-        self.damage.attach(self.consensus)
-        self.consensus.after_tick.append(self._tick_damage)
-        self.loop.ends_process = self._ends_for_damage
+        self._attach_damage()
         self.site = SimulatedSite(self)
         self.rebuilder = JudgedRebuilder(self, dependencies, witness, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)
@@ -402,6 +400,11 @@ class Process:
         self._clients = clients
         self.server: ThriftServer | None = None
         """Its Thrift edge, once it listens; None if the clients of this run call the routing directly."""
+
+    def _attach_damage(self) -> None:
+        self.damage.attach(self.consensus)
+        self.consensus.after_tick.append(self._tick_damage)
+        self.loop.ends_process = self._ends_for_damage
 
     def _watch_links(self, witness: Witness) -> None:
         start = self.links.start
