@@ -219,7 +219,7 @@ def test_offered_snapshot_ends_the_rebuild(algorithm):
 
     async def story(stage):
         await stage.hold_at(Step.SEAL)
-        await stage.until(lambda: not stage.leader.consensus.snapshots.receivers, "the leader to drop its view")
+        await stage.until(lambda: stage.leader.consensus.snapshots.needed_index is None, "the end of the leader's view")
         pair = stage.leader.node_id, stage.node.node_id
         stage.world.network.rejected.add(pair)
         stage.world.network.break_link(*pair)
@@ -341,6 +341,20 @@ def test_second_node_is_refused():
         await stage.hold_at(Step.BEGIN)
         stage.node = stage.other
         await stage.is_refused("one node may do so at a time")
+
+    play(story)
+
+
+def test_crashed_rebuild_holds_up_no_other():
+    """The leader keeps the view of the broken stream for a minute."""
+
+    async def story(stage):
+        await stage.hold_at(Step.COPY)
+        stage.restart()
+        await stage.agrees()
+        stage.node = stage.other
+        await stage.begin()
+        await stage.ends(Phase.DONE)
 
     play(story)
 
