@@ -133,7 +133,7 @@ class Rebuilder:
             is_damaged=standing.is_damaged,
             store_bytes=files.bytes + files.unflushed_bytes,
             differing=rules.outside_majority(self._site.differing_groups(), standing.members),
-            receivers=consensus.snapshots.receivers,
+            receivers=consensus.snapshots.busy_receivers,
         )
 
     async def stop(self) -> None:

@@ -183,6 +183,11 @@ class Snapshots:
 
     @property
     def receivers(self) -> list[NodeId]:
+        """The peers for which this node keeps a snapshot."""
+        return list(self._outgoing)
+
+    @property
+    def busy_receivers(self) -> list[NodeId]:
         """The peers that draw a snapshot, or install an offered one. A kept view alone may be a dead process's."""
         return [peer for peer, each in self._outgoing.items() if each.connection is not None or peer in self._offers]
 
