@@ -47,8 +47,8 @@ class Walk:
         self._unread: set[TableSpan] = set()
         """The tables that are older than the walk, and have not come from the disk yet."""
         self._fetched: set[TableSpan] = set()
-        self._horizon = b""
-        """The first key of the first table beyond those that are fetched."""
+        self._fetched_from = self._halfway = self._horizon = b""
+        """The beginning, the middle and the end of the keys whose tables are fetched."""
         self._full_at: bytes | None = None
         """Where the last piece has ended, if it was full."""
         self._limit = END
@@ -67,8 +67,7 @@ class Walk:
             self._unread = set(await asyncio.to_thread(self._files.tables))
             self._files.empty_cache()
             self._has_checked_files = True
-        # The first node at its horizon cuts the piece short for all. So all fetch at once, and not one after the other.
-        if begin != self._full_at or begin >= self._horizon:
+        if self._must_fetch(begin):
             await self._fetch_from(begin)
         self._limit = self._horizon
 
@@ -103,14 +102,22 @@ class Walk:
             if slices_owed < 0 and view_must_go():
                 return
 
+    def _must_fetch(self, begin: bytes) -> bool:
+        """Tables that were written since the last fetch are in the page cache already."""
+        if not self._fetched_from <= begin < self._horizon:
+            return True
+        # The first node at its horizon cuts the piece short for all. So all fetch at once, and not one after the other.
+        return begin != self._full_at and begin >= self._halfway
+
     async def _fetch_from(self, begin: bytes) -> None:
         self._tables = await asyncio.to_thread(self._files.tables)
-        wanted, horizon = _tables_ahead(self._tables, begin)
+        wanted, horizon = _tables_ahead(self._tables, begin, AHEAD_BYTES)
         for table in wanted:
             if table not in self._fetched:
                 await self._in_thread(self._files.fetch(table, anew=table in self._unread))
                 self._unread.discard(table)
-        self._fetched, self._horizon = set(wanted), horizon
+        self._fetched, self._fetched_from, self._horizon = set(wanted), begin, horizon
+        _, self._halfway = _tables_ahead(self._tables, begin, AHEAD_BYTES / 2)
         self._count_work()
         await self._rest()
 
@@ -139,12 +146,12 @@ class Walk:
         self._woke_at = monotonic()
 
 
-def _tables_ahead(tables: list[TableSpan], begin: bytes) -> tuple[list[TableSpan], bytes]:
-    """The tables that span a key, and `AHEAD_BYTES` of the next ones; and the key from which more are needed."""
+def _tables_ahead(tables: list[TableSpan], begin: bytes, size: float) -> tuple[list[TableSpan], bytes]:
+    """The tables that span a key, and ``size`` bytes of the next ones; and the key from which more are needed."""
     wanted: list[TableSpan] = []
     ahead_bytes = 0
     for table in tables:
-        if ahead_bytes >= AHEAD_BYTES:
+        if ahead_bytes >= size:
             return wanted, table.first_key
         if table.last_key >= begin:
             wanted.append(table)

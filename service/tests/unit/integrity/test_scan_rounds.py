@@ -142,6 +142,21 @@ async def test_each_table_is_fetched_once_and_without_a_view(cluster, monkeypatc
     assert (shares[0], shares[-1] > 0.5, shares) == (0, True, sorted(shares))
 
 
+async def test_endless_rewrite_causes_no_fetch_for_each_piece(cluster, monkeypatch):
+    """The pieces are short then, so the scan would do little else."""
+    monkeypatch.setattr(scan_walk, "SLICE_S", 0)
+    node, numbers, fetched = cluster.nodes[1], count(), []
+
+    def fetch(table, **_):
+        fetched.append(table)
+        yield table.size
+
+    node.tables = lambda: [TableSpan(b"", pieces.END, next(numbers), 100)]
+    node.fetch, node.table_bytes = fetch, numbers.__next__
+    await cluster.after(DAY_S)
+    assert (len(fetched), node.status["incomplete"]) == (1, 0)
+
+
 async def live(cluster, hours):
     """One process of a single node; returns the hours in which it has scanned."""
     (node,), scanned = cluster.nodes, []
