@@ -199,17 +199,23 @@ class Scan:
             if self._given == before:
                 return
 
-    def _next_order(self, members: Configuration) -> Order | None:
-        notes = [
+    def _readers_notes(self, members: Configuration) -> list[Note]:
+        return [
             note
             for note in (self._own_note(), *self._peers_notes())
             if note.can_read and members.seats(note.replica.node_id, note.replica.incarnation)
         ]
-        order = self._given
+
+    def _next_order(self, members: Configuration) -> Order | None:
+        order, notes = self._given, self._readers_notes(members)
         if order is None or order.scan != self._state.latest:
             return self._next_piece(notes, members)
         if any(note.order != order or note.answer is None for note in notes):
             return order
+        return self._finish_step(order, notes, members)
+
+    def _finish_step(self, order: Order, notes: list[Note], members: Configuration) -> Order | None:
+        """All have answered. Returns the next order."""
         if order.step == Step.PREPARE:
             # No follower can be past this index when the note arrives: later entries follow on the same link.
             return order._replace(step=Step.READ, applied_index=self._cluster.last_index())

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, Final, Protocol, cast
 
 from kvorum.consensus.base import frames
 from kvorum.integrity.scan import Scan
@@ -11,7 +11,7 @@ from kvorum.integrity.scan_reader import Reader
 from kvorum.integrity.scan_state import Replica
 from kvorum.storage.file_check import check_files, fetch_table
 from kvorum.storage.layout import SCAN
-from kvorum.storage.rocksdb import LIVE_BYTES
+from kvorum.storage.rocksdb import FILE_BYTES
 from kvorum.storage.table_spans import TableSpan, table_spans
 
 if TYPE_CHECKING:
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
     from kvorum.storage.free_space import FreeSpace
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
+
+_VERSION: Final = "rocksdb.current-super-version-number"
+"""Rises with each new memtable, flush and compaction. Unlike `FILE_BYTES`, it takes no walk over all tables."""
 
 
 class Parts(Protocol):
@@ -115,6 +118,8 @@ class _Store:
 class _Files:
     def __init__(self, node: Parts) -> None:
         self._node = node
+        self._version: str | None = None
+        self._table_bytes = 0
 
     def empty_cache(self) -> None:
         _engine(self._node).empty_cache()
@@ -126,7 +131,10 @@ class _Files:
         return table_spans(_engine(self._node).property_text)
 
     def table_bytes(self) -> int:
-        return int(_engine(self._node).property_text(LIVE_BYTES) or 0)
+        text = _engine(self._node).property_text
+        if (version := text(_VERSION)) != self._version:
+            self._version, self._table_bytes = version, int(text(FILE_BYTES) or 0)
+        return self._table_bytes
 
     def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:
         return fetch_table(self._node.directory, self._node.stores, table, anew=anew)

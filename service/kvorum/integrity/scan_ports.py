@@ -82,7 +82,7 @@ class Files(Protocol):
         ...
 
     def table_bytes(self) -> int:
-        """Their size, which changes with each flush and compaction. The call is cheap."""
+        """The size of all tables, with those that only a view holds. The call is cheap."""
         ...
 
     def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:

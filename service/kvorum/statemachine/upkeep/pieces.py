@@ -12,8 +12,8 @@ import struct
 from bisect import bisect_left, bisect_right
 from hashlib import sha256
 from heapq import merge
-from itertools import chain
-from os.path import commonprefix
+from itertools import chain, takewhile
+from operator import eq
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.statemachine.expiry.expiry import ROWS
@@ -37,7 +37,7 @@ from kvorum.statemachine.rows.layout import (
     unpack_head,
     unpack_state,
 )
-from kvorum.statemachine.sessions.journal import Replay, outcomes_stored
+from kvorum.statemachine.sessions.journal import Replay, Session, outcomes_stored
 from kvorum.statemachine.upkeep.retained import retained_rows
 
 if TYPE_CHECKING:
@@ -137,7 +137,7 @@ class Tails:
         """Note one more prefix of the position: the shortest one that may have another last key. It takes one seek."""
         self._tails = [tail for tail in self._tails if position.startswith(tail.prefix)]
         last_key = self._tails[-1].last_key if self._tails else b""
-        known_bytes = len(commonprefix([position, last_key]))  # noqa: RUF071 - keys are no paths
+        known_bytes = _common_length(position, last_key)
         if known_bytes < len(position):
             prefix = position[: known_bytes + 1]
             last_key, _ = next(view.iterate(prefix, _after(prefix), reverse=True), (prefix, b""))
@@ -147,6 +147,10 @@ class Tails:
         """Where to go on. All rows from the position to there are younger than the walk."""
         ends = [_after(tail.prefix) for tail in self._tails if position > tail.last_key]
         return max([position, *ends])
+
+
+def _common_length(one: bytes, other: bytes) -> int:
+    return sum(takewhile(bool, map(eq, one, other)))
 
 
 def _after(prefix: bytes) -> bytes:
@@ -192,13 +196,14 @@ def _sessions(view: View, begin: bytes) -> _Rows:
     stored = (pair for pair in view.iterate(begin, SESSION_PREFIX_END) if pair[0] not in changed)
     replayed = sorted((key, pack_head(*session.head)) for key, session in changed.items() if session and key >= begin)
     for key, head in merge(stored, replayed):
-        recorded = unpack_head(head).recorded
-        if (current := changed.get(key)) is None:
-            outcomes, _ = outcomes_stored(view, key.removeprefix(SESSION_PREFIX), recorded)
-        else:
-            assert current.outcomes is not None, "a replay has the outcomes of its sessions"
-            outcomes = current.outcomes.rows(recorded)
-        yield key, head + pack_ring(outcomes)
+        yield key, head + pack_ring(_outcomes(view, key, unpack_head(head).recorded, changed.get(key)))
+
+
+def _outcomes(view: View, key: bytes, recorded: int, replayed: Session | None) -> list[bytes]:
+    if replayed is None:
+        return outcomes_stored(view, key.removeprefix(SESSION_PREFIX), recorded)[0]
+    assert replayed.outcomes is not None, "a replay has the outcomes of its sessions"
+    return replayed.outcomes.rows(recorded)
 
 
 class _FollowedView:

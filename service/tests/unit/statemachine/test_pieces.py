@@ -5,7 +5,9 @@ from math import inf
 
 import pytest
 from hypothesis import given, settings
+from hypothesis import strategies as st
 
+from kvorum.core.operations import Mutation, MutationKind
 from kvorum.statemachine.commits import clearing
 from kvorum.statemachine.expiry.expiry import ROWS
 from kvorum.statemachine.reads.clears import Clear
@@ -16,9 +18,14 @@ from kvorum.statemachine.upkeep import pieces
 from kvorum.statemachine.upkeep.hashing import hash_state
 from kvorum.statemachine.upkeep.pieces import END, Piece, Tails
 from kvorum.statemachine.upkeep.sweep import sweep
-from tests.unit.statemachine.test_clears_against_model import LOGS, entries_of
-from tests.unit.statemachine.test_hash_and_sweep import filled
-from tests.unit.statemachine.test_sessions import Log
+from tests.unit.statemachine.session_model import SET, identified_entry
+
+KEYS = st.sampled_from([b"a", b"a\0", b"ab", b"b", b"\xff"])
+MUTATIONS = st.one_of(
+    st.builds(Mutation, st.just(MutationKind.SET), st.just(b""), KEYS, st.sampled_from([b"", b"w" * 1025])),
+    st.builds(Mutation, st.just(MutationKind.DELETE), st.just(b""), KEYS, st.just(b"")),
+    st.builds(Mutation, st.just(MutationKind.CLEAR_RANGE), st.just(b""), st.just(b"a"), KEYS),
+)
 
 
 def read(store, begin=b"", rows=inf):
@@ -46,21 +53,24 @@ def put(store, key, row):
 
 def use_sessions(store):
     for number in range(1, 12):
-        Log(store).send(b"%016d" % (number % 4), number)
+        index, client_id = store.executor.applied_index + 1, b"%016d" % (number % 4)
+        store.executor.apply_group([identified_entry(index, client_id, number, SET, 1000)])
 
 
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
-@given(LOGS)
-def test_replicas_agree_wherever_their_sweeps_stand(make_store, log):
+@given(st.lists(MUTATIONS, min_size=12, max_size=24), st.integers(0, 13))
+def test_replicas_agree_wherever_their_sweeps_stand(make_store, mutations, watermark):
     """The pieces end in runs of garbage, and between the versions of a key."""
     swept, unswept = stores = make_store(), make_store()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(clearing, "TOMBSTONES_MAX", 1)
         for store in stores:
-            for entry in entries_of(store, log):
-                store.last(store.executor.apply([entry]))
-    list(sweep(swept.engine, swept.executor.low_watermark))
+            store.one(store.RISE)
+            for mutation in mutations:
+                store.group(store.commit(store.executor.applied_index, mutation))
+            store.raise_watermark(watermark)
+    list(sweep(swept.engine, watermark))
     assert_equal_in_pieces(swept, unswept)
     assert_equal_in_pieces(unswept, swept)
 
@@ -77,7 +87,8 @@ def test_replicas_agree_wherever_their_journals_are_cut(make_store):
 def test_changed_row_shows_exactly_if_it_changes_the_state_hash(make_store):
     """Each row in turn is changed, as the first row of a piece and as the last one."""
     store = make_store(bounds=JournalBounds(2, 4, 4))
-    filled(store)
+    for value in (b"old", b"kept", b"x" * 2000):
+        store.group(store.set(b"a", value), store.set(b"b", value), store.delete(b"b"), store.set(b"c", value, b"f"))
     use_sessions(store)
     store.one(store.RISE)
     store.raise_watermark(8)
