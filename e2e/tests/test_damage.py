@@ -23,15 +23,16 @@ FILL: Final = """
 import random, sys, tempfile, kvorum
 with tempfile.NamedTemporaryFile("w") as token:
     print(sys.stdin.read().strip(), file=token, flush=True)
-    with kvorum.connect(f"kvorums://localhost/shop?ca_file=/etc/kvorum-tls/ca.crt&token_file={token.name}") as db:
-        for number in range(600):
-            db.set(f"cold/{number:05}", random.Random(number).randbytes(1000))
+    url = f"kvorums://localhost/shop?values=bytes&ca_file=/etc/kvorum-tls/ca.crt&token_file={token.name}"
+    with kvorum.connect(url) as db:
+        for number in range(30):
+            db.set(f"cold/{number:02}", random.Random(number).randbytes(20_000))
 """
 """The values do not compress, so they can be found in a table file."""
 
 FLIP: Final = """
 import pathlib, random
-wanted = random.Random(300).randbytes(1000)[400:432]
+wanted = random.Random(15).randbytes(20_000)[400:432]
 for path in pathlib.Path("/var/lib/kvorum").glob("node_*/state*/*.sst"):
     with path.open("r+b") as file:
         if (at := file.read().find(wanted)) >= 0:
@@ -53,7 +54,8 @@ def damage(release: Release, pod: str) -> None:
     kubectl = release.kubectl
     kubectl("create", "serviceaccount", "web")
     kvorum(release, pod, "user", "add", "shop", "--service-account", f"{release.namespace}/web")
-    kvorum(release, pod, "grant", "shop", "write", "shop")
+    for right in ("read", "write"):
+        kvorum(release, pod, "grant", "shop", right, "shop")
     token = kubectl("create", "token", "web", "--audience", "kvorum")
     kubectl("exec", "--stdin", pod, "--", "python", "-c", FILL, given=token)
     kvorum(release, pod, "wal", "compact")

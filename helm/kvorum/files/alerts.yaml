@@ -264,7 +264,7 @@ groups:
 
       # The time outlasts restarts, and the window bridges them. A node rebuilds itself at most once a day.
       - alert: KvorumNodeRebuilt
-        expr: time() - max by (namespace, job, pod) (max_over_time(kvorum_node_last_rebuild_timestamp_seconds[10m]) > 0) < 86400
+        expr: time() - max by (namespace, job, pod) (max_over_time(kvorum_node_last_rebuild_timestamp_seconds[10m]) != 0) < 86400
         for: 1m
         labels:
           severity: warning

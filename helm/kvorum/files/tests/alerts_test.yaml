@@ -1030,12 +1030,12 @@ tests:
               description: Node k-0 of db/bad has rebuilt its store within the last day. Its disk may be failing.
               runbook_url: docs/operations/runbooks.md#kvorumnoderebuilt
 
-  # KvorumNodeRebuilt: The alert ends after a day.
+  # KvorumNodeRebuilt: The alert ends after a day. The test's clock begins at 0, so the rebuild has a negative time.
   - interval: 5m
     input_series:
-      - {series: 'kvorum_node_last_rebuild_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 1x290}
+      - {series: 'kvorum_node_last_rebuild_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: -86100x3}
     alert_rule_test:
-      - eval_time: 24h2m
+      - eval_time: 6m
         alertname: KvorumNodeRebuilt
         exp_alerts: []
 
