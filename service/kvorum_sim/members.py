@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum.core.ids import NodeId
-    from kvorum_sim.process import Copy, Process
+    from kvorum_sim.node_disk import Copy
+    from kvorum_sim.process import Process
     from kvorum_sim.world import World
 
 CHANGE_S: Final = 25.0

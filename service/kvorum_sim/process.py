@@ -10,10 +10,9 @@ from __future__ import annotations
 
 import random
 from contextlib import aclosing
-from copy import deepcopy
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn, Protocol, cast
+from typing import TYPE_CHECKING, Final, NoReturn, Protocol, cast
 
 from kvorum.app.rooms import connect_rooms
 from kvorum.consensus.base import frames
@@ -30,18 +29,15 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_sim.disk import SimulatedLog
 from kvorum_sim.marks import SimulatedMarks, judge_mark
-from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging
 from kvorum_sim.process_loop import ProcessLoop
 from kvorum_sim.rebuild_judge import JudgedRebuilder
 from kvorum_sim.rebuild_site import SimulatedSite
 from kvorum_sim.steps import Step
-from kvorum_sim.volume import Volume
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
-    from pathlib import Path
 
     import structlog
 
@@ -54,12 +50,12 @@ if TYPE_CHECKING:
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum.core.operations import Applied
     from kvorum.core.ports import Greeting, PeerHandler, RecoveredLog
-    from kvorum.core.snapshot import Manifest
     from kvorum.statemachine.upkeep.transfer import Import
     from kvorum.thrift.server import ThriftServer
-    from kvorum_sim.disk import LogDisk, Shadow
     from kvorum_sim.loop import VirtualLoop
+    from kvorum_sim.memory_engine import MemoryEngine
     from kvorum_sim.network import SimulatedNetwork
+    from kvorum_sim.node_disk import Disk
 
 WALL_START_MS = 1_700_000_000_000
 """The wall clock at the start of a simulation."""
@@ -151,6 +147,7 @@ class _WatchedExecutor(KvStoreExecutor):
 
     def take_over(self, other: KvStoreExecutor) -> None:
         self._process.rebuilder.judge_switch(partial(super().take_over, other))
+        self._witness.hashed(self._process, *self._process.state_hash())
 
 
 def _watch_copy(process: Process) -> None:
@@ -261,61 +258,6 @@ class _Logger:
     info = warning = error = debug
 
 
-class Copy(NamedTuple):
-    """A copy of a `Disk`, without the identity of its directory."""
-
-    files: dict[Path, bytes]
-    shadow: Shadow
-    engine: MemoryEngine
-    installed: Manifest | None
-    peer_notes: tuple[PeerNote, ...]
-
-
-@dataclass(slots=True)
-class Disk:
-    """The disk of a node; it outlives the node's processes."""
-
-    log: LogDisk
-    engine: MemoryEngine
-    incarnation: Incarnation
-    cluster_id: bytes | None = None
-    boots: int = 0
-    removed: bool = False
-    doubted: bool = False
-    peer_notes: tuple[PeerNote, ...] = ()
-    installed: Manifest | None = None
-    """The snapshot that its store was installed from, as long as the log may not have been reset to it."""
-    wall_jump_ms: int = 0
-    """How far the wall clock of its machine is ahead; a restart doesn't correct that."""
-    slow_store_s: float = 0.0
-    """How long the store blocks the loop for each group that is applied."""
-    apply_s_per_byte: float = 0.0
-    """The same for each byte of the group; it gives the node a capacity."""
-    volume: Volume = field(default_factory=Volume)
-    last_rebuild_ms: int = 0
-    """The date that the node has recorded."""
-    last_switch_ms: int = 0
-    """For the judge: when a rebuild has last replaced the store."""
-
-    def copy(self) -> Copy:
-        """Copy the directory of a node that is down."""
-        files, shadow = self.log.files.contents(), deepcopy(self.log.shadow)
-        return Copy(files, shadow, self.engine.crashed(), self.installed, self.peer_notes)
-
-    def restore(self, copy: Copy) -> None:
-        """Replace the directory by an older copy, which can't be used again."""
-        self.log.files.replace(copy.files)
-        self.log.shadow, self.engine, self.installed = copy.shadow, copy.engine, copy.installed
-        self.peer_notes = copy.peer_notes
-
-    def clear(self) -> None:
-        """Do what `storage.data_directory.DataDirectory.clear` does."""
-        self.log.wipe()
-        self.engine = MemoryEngine()
-        self.installed = None
-        self.peer_notes = ()
-
-
 @dataclass(frozen=True, slots=True)
 class Bounds:
     """Settings that make rare situations frequent."""
@@ -394,7 +336,7 @@ class Process:
         )
         self._attach_damage()
         self.site = SimulatedSite(self)
-        self.rebuilder = JudgedRebuilder(self, dependencies, witness, is_automatic=bounds.rebuild_damaged)
+        self.rebuilder = JudgedRebuilder(self, dependencies, self.site, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)
         _watch_copy(self)
         self._clients = clients
@@ -498,6 +440,10 @@ class Process:
         # Of what was written but not flushed, nothing, a little or nearly all survives.
         engine = self.staging.engine.crashed(chance.choice((0, chance.randrange(10), chance.randrange(1000))))
         return replace(disk, engine=engine, installed=self.staging.installed)
+
+    def violated(self, what: str) -> None:
+        """End the run, because this process has broken a rule."""
+        self._witness.violated(f"{self!r} {what}")
 
     def state_hash(self) -> tuple[Index, str]:
         """Applied index and hash of the logical content."""

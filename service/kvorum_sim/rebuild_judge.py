@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.consensus.base.settings import Dependencies
-    from kvorum_sim.process import Process, Witness
+    from kvorum_sim.rebuild_site import Process, SimulatedSite
 
 DAY_MS: Final = 86_400_000
 """The judge does not take the product's word for it."""
@@ -20,10 +20,11 @@ DAY_MS: Final = 86_400_000
 class JudgedRebuilder(Rebuilder):
     """The real rebuilder, which ends the run if it breaks a rule."""
 
-    def __init__(self, process: Process, dependencies: Dependencies, witness: Witness, *, is_automatic: bool) -> None:
-        super().__init__(process.consensus, process.cluster, dependencies, process.site, is_automatic=is_automatic)
+    def __init__(
+        self, process: Process, dependencies: Dependencies, site: SimulatedSite, *, is_automatic: bool
+    ) -> None:
+        super().__init__(process.consensus, process.cluster, dependencies, site, is_automatic=is_automatic)
         self._process = process
-        self._witness = witness
         self._is_unasked = False
 
     @property
@@ -37,22 +38,21 @@ class JudgedRebuilder(Rebuilder):
 
     def _begin(self, *, by_itself: bool) -> None:
         if by_itself and not self._process.disk.volume.has_met_wrong_checksum:
-            self._witness.violated(f"{self._process!r} begins a rebuild by itself without a wrong checksum")
+            self._process.violated("begins a rebuild by itself without a wrong checksum")
         super()._begin(by_itself=by_itself)
 
     def judge_switch(self, switch: Callable[[], None]) -> None:
         """Let the executor take over the new store, and check that store."""
         process = self._process
-        applied_before = process.executor.applied_index
+        applied_before = process.consensus.standing.applied_index
         switch()
         if wrong := self._flaw_of_switch(applied_before):
-            self._witness.violated(f"{process!r} {wrong}")
+            process.violated(wrong)
         process.disk.last_switch_ms = process.wall_ms()
-        self._witness.hashed(process, *process.state_hash())
 
     def _flaw_of_switch(self, applied_before: int) -> str | None:
         process, disk = self._process, self._process.disk
-        applied = process.executor.applied_index
+        applied = process.consensus.standing.applied_index
         with disk.volume.spared():
             durable = KvStoreExecutor(process.staging.engine.crashed()).applied_index
         if applied < applied_before:

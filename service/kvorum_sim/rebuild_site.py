@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.damage import DamagedDataError, Fault, Finding
 from kvorum.core.errors import StorageFailedError
@@ -14,11 +14,38 @@ from kvorum_sim.steps import Step
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
+    from structlog.typing import FilteringBoundLogger
+
+    from kvorum.cluster.cluster import Cluster
+    from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
-    from kvorum_sim.process import Process
+    from kvorum.integrity.damage import Damage
+    from kvorum_sim.disk import SimulatedLog
+    from kvorum_sim.memory_staging import MemoryStaging
+    from kvorum_sim.node_disk import Disk
 
 FILE_S: Final = 0.01
 """How long it takes to check the log, or to write the date."""
+
+
+class Process(Protocol):
+    """What a rebuild and its judge need of a `process.Process`."""
+
+    disk: Disk
+    log: SimulatedLog
+    staging: MemoryStaging
+    damage: Damage
+    consensus: Consensus
+    cluster: Cluster
+    logger: FilteringBoundLogger
+
+    def wall_ms(self) -> int:
+        """The wall clock of its machine."""
+        ...
+
+    def violated(self, what: str) -> None:
+        """End the run."""
+        ...
 
 
 class SimulatedSite:

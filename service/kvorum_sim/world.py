@@ -32,8 +32,9 @@ from kvorum_sim.linearizability import Kind, Operation, Outcome
 from kvorum_sim.loop import VirtualLoop
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.network import SimulatedNetwork
+from kvorum_sim.node_disk import Copy, Disk
 from kvorum_sim.probes import Probe
-from kvorum_sim.process import Bounds, Disk, Process
+from kvorum_sim.process import Bounds, Process
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Sequence
@@ -42,7 +43,6 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum_sim.disk import Shadow
-    from kvorum_sim.process import Copy
     from kvorum_sim.volume import StoreFolder
 
 __all__ = ["REQUEST_TIMEOUT_S", "Violation", "World"]

@@ -315,7 +315,7 @@ class Node:
 
             access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups)
             hasher, algorithm = self._state_hasher(), self.settings.consensus.algorithm
-            reclaimer = Reclaimer(self.consensus, self.executor, hasher, self._engine_on_disk)
+            reclaimer = Reclaimer(self.consensus, self.executor, hasher, self.stores)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
                 self.settings.http_port,
@@ -356,9 +356,6 @@ class Node:
         self._recognise_pods()
         self.started = True
 
-    def _engine_on_disk(self) -> Engine:
-        return cast("Engine", self.engine)
-
     def _state_hasher(self) -> StateHasher:
         return StateHasher(
             self.executor,
@@ -366,7 +363,8 @@ class Node:
             self.scheduler,
             self._defect,
             self.damage.report_if_damage,
-            lambda: self._engine_on_disk().table_ends(),
+            lambda: cast("Engine", self.engine).table_ends(),
+            lambda: cast("Engine", self.executor.engine).uncached_snapshot(),  # the block cache is for clients
         )
 
     def _plan_scans(self) -> None:

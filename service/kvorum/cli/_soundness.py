@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from kvorum.observe.sickness import describe_difference
@@ -44,6 +45,17 @@ def _way_out(page: Mapping[str, Any]) -> str:
     if rebuild.get("phase") in Phase.RUNNING:
         return "what to do: wait, because the node is rebuilding its store"
     advice = f"what to do: {page['damage']['advice']}"
-    return (
-        f"{advice}\nits last attempt at a rebuild has ended: {rebuild['reason']}" if rebuild.get("reason") else advice
-    )
+    return f"the node has not rebuilt its store: {rebuild['reason']}\n{advice}" if rebuild.get("reason") else advice
+
+
+def rebuild_lines(pages: Pages) -> list[str]:
+    """Which nodes rebuild their stores, and when the others last did."""
+    rebuilds = {page["node_id"]: page["rebuild"] for page in pages.values() if "rebuild" in page}
+    lines = []
+    for node_id, rebuild in sorted(rebuilds.items()):
+        if rebuild["phase"] in Phase.RUNNING:
+            lines.append(f"node {node_id} is rebuilding its store")
+        elif rebuild["last_done_ms"]:
+            when = datetime.fromtimestamp(rebuild["last_done_ms"] / 1000, UTC).isoformat(timespec="seconds")
+            lines.append(f"last rebuild of node {node_id}: {when}")
+    return lines

@@ -18,10 +18,10 @@ from kvorum.rebuild.report import Phase
 POLL_S: Final = 0.5
 
 _OTHER_WAY: Final = (
-    "A rebuild needs a node that runs this release, and a leader. For a node that cannot start, see "
-    "docs/operations/rebuild.md#replace-the-volume-instead"
+    "Start the nodes that are down, and finish an upgrade. If damage keeps a node from starting, see "
+    "docs/operations/rebuild.md#if-the-command-refuses"
 )
-_GOES_ON: Final = "the rebuild may go on: repeat the command to follow it"
+_GOES_ON: Final = "the rebuild may go on: kvorum status shows it"
 
 
 @command("member rebuild", cluster(timeout_option(120.0, "Seconds to wait while the rebuild makes no progress.")))
@@ -38,7 +38,7 @@ def rebuild_member(target: Target, node_id: NodeId) -> None:
         fail(f"node {node_id} keeps its old store: {report['reason']}")
     if report["is_damaged"]:
         fail(f"node {node_id} has a new store, but has found damage again; kvorum status names the cause")
-    target.print(f"node {node_id} has a new store, and is ready", report)
+    target.print(f"node {node_id} has a new store, and is ready\nnext: check all nodes with kvorum verify", report)
 
 
 def _begin(client: AdminClient, node_id: int) -> dict[str, Any]:

@@ -6,7 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli._soundness import damage_lines, difference_lines, scan_lines
+from kvorum.cli._soundness import damage_lines, difference_lines, rebuild_lines, scan_lines
 from kvorum.cli._status_limits import limit_lines
 from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
@@ -62,6 +62,7 @@ _FROM_PAGES: Final = (
     "last_backup",
     "membership",
     "read_consistency",
+    "rebuild",
     "restored_from",
     "scan",
     "stopping",
@@ -144,6 +145,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     for line in (
         *_sick_lines(nodes),
         *damage_lines(pages),
+        *rebuild_lines(pages),
         *difference_lines(pages),
         *_unready_lines(pages),
         *_stopping_lines(pages),

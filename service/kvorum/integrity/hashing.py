@@ -43,11 +43,13 @@ class StateHasher:
         fail: Callable[[BaseException], None],
         report: Callable[[BaseException], object] = lambda _: None,
         table_ends: Callable[[], list[tuple[bytes, int]]] = list,
+        take_view: Callable[[], View] | None = None,
     ) -> None:
         """``report`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
         self._report = report
         self._fail = fail
         self._executor = executor
+        self._take_view = take_view or executor.view
         self._applier = applier
         self._scheduler = scheduler
         self._busy = asyncio.Lock()
@@ -98,7 +100,7 @@ class StateHasher:
     async def _hash(self, wanted: Index | None) -> tuple[Index, str] | None:
         self._tables, self._position = [], b""
         # Only now: a view keeps the store from dropping what was overwritten since, and a hash may take minutes.
-        view = self._executor.view() if wanted is None else await self._view_at(wanted)
+        view = self._take_view() if wanted is None else await self._view_at(wanted)
         if view is None:
             return None
         self._tables = self._table_ends()
@@ -111,14 +113,14 @@ class StateHasher:
 
     async def _view_at(self, wanted: Index) -> View | None:
         if self._executor.applied_index == wanted:
-            return self._executor.view()
+            return self._take_view()
         if self._executor.applied_index > wanted:
             return None
         reached: asyncio.Future[View] = asyncio.get_running_loop().create_future()
 
         def take() -> None:
             if not reached.done():
-                reached.set_result(self._executor.view())
+                reached.set_result(self._take_view())
 
         self._applier.stop_at(wanted, take)
         try:

@@ -41,7 +41,7 @@ def advise_on_damage(pod: Pod | None, node_id: int) -> str:
     command = f"kvorum member rebuild {node_id}"
     if pod is not None:
         command = f"kubectl -n {pod.namespace} exec {pod.name_of(node_id)} -c kvorum -- {command}"
-    return f"run `{command}`. If the command refuses, it names the way that works. See {_DAMAGE_RUNBOOK}"
+    return f"run `{command}`. If the command refuses, it says what to do instead. See {_DAMAGE_RUNBOOK}"
 
 
 def advise_on_fatal_damage(pod: Pod | None, node_id: int) -> str:

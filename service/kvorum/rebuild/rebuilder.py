@@ -139,7 +139,7 @@ class Rebuilder:
     async def stop(self) -> None:
         """Give up an attempt, unless its switch has begun; that is waited for."""
         if self._task is not None:
-            if not self._consensus.replacement.is_switching:
+            if self._consensus.replacement.may_be_cancelled:
                 self._task.cancel()
             await asyncio.wait([self._task])
 

@@ -199,6 +199,11 @@ class KvStoreExecutor:
         self.terms = other.terms
         self.entry_time_ms = max(self.entry_time_ms, other.entry_time_ms)
 
+    @property
+    def engine(self) -> StorageEngine:
+        """The engine that reads show. During the switch to a new store, the staging area names that one already."""
+        return self._engine
+
     def view(self) -> View:
         """All rows as they are now, groups whole, until dropped: what a snapshot is made of (`transfer.Export`)."""
         return self._engine.snapshot()

@@ -9,6 +9,7 @@ As with rocksdict, the consensus log makes writes durable, and RocksDB's own wri
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, NoReturn
+from weakref import WeakSet
 
 # Safety: db_native first. It defines the types that db_api returns.
 from aiorocksdb.db_native import FlushOptions, Options, ReadOptions, Status, WriteOptions, set_options
@@ -186,6 +187,7 @@ class AiorocksdbEngine:
         setattr(self._write_options, "disableWAL ", True)
         self._write_options.no_slowdown = True
         self._tables = _Tables(database.native)
+        self.views: WeakSet[View] = WeakSet()
         self._compactor = Compactor(path, self._tables, tuning)
 
     @classmethod
@@ -247,7 +249,7 @@ class AiorocksdbEngine:
 
     def snapshot(self) -> View:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
-        return IteratorView(_Cursor(self._database), self._path)
+        return IteratorView(_Cursor(self._database), self._path, self.views)
 
     def empty_cache(self) -> None:
         """The package cannot do that."""

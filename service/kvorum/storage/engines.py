@@ -12,6 +12,7 @@ from kvorum.core.ports import StorageEngine
 
 if TYPE_CHECKING:
     from pathlib import Path
+    from weakref import WeakSet
 
     from kvorum.core.ports import View
     from kvorum.storage.rocksdb import EngineTuning
@@ -19,6 +20,9 @@ if TYPE_CHECKING:
 
 class Engine(StorageEngine, Protocol):
     """What an engine offers beside the port."""
+
+    views: WeakSet[View]
+    """The views that are not dropped yet. They need the store's files, even after `close`."""
 
     @classmethod
     def open(cls, path: Path, tuning: EngineTuning | None = None) -> Self:

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
-from kvorum.core.ports import EngineStatistics
+from kvorum.core.ports import EngineStatistics, View
 from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.ownership import denied
 from kvorum.storage.pin import explained
@@ -25,6 +25,7 @@ from kvorum.storage.pin import explained
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
+    from weakref import WeakSet
 
     from kvorum.core.ports import StorageEngine
 
@@ -125,6 +126,8 @@ class EngineTuning:
     """Whether another process waits to open the store; then closing leaves a compaction to it."""
     coming_bytes: Callable[[], int] = lambda: 0
     """Free space that the replay of the log may still take. A compaction must not count on it."""
+    headroom_bytes: Callable[[], float] = lambda: 0
+    """Free space below which the node refuses writes. A compaction may use it only if it frees its input."""
     scale: float = 1.0
     """Below 1 on a small volume: files, levels and the steps of compactions shrink by this factor."""
     read_only: bool = False
@@ -347,7 +350,9 @@ class IteratorView:
     asked for, and not if no other key fits between the last one and the bound.
     """
 
-    def __init__(self, cursor: Cursor, path: Path) -> None:
+    def __init__(self, cursor: Cursor, path: Path, views: WeakSet[View]) -> None:
+        """The view is among ``views`` until it is dropped."""
+        views.add(self)
         self._cursor = cursor
         self._path = path
         self._user: object = None

@@ -40,6 +40,8 @@ CLOSE_WAIT_S: Final = 5.0
 """How long closing waits for a compaction that is due. Programs that end at once would never finish one otherwise."""
 
 SPACE_RETRY_S: Final = 10.0
+READERS_RETRY_S: Final = 0.2
+"""The pause while a reader holds the space that is lacking. Most readers are done within moments."""
 
 KEPT_SHARE_MIN: Final = 0.25
 """A compaction needs space for at least this share of its input: what it keeps is only estimated."""
@@ -117,7 +119,7 @@ class Compactor:
         self._kept_share = 1.0
         self._alive_bytes: float | None = None
         """Of all rows that are not deleted, if they were counted for this request."""
-        self._closing = self._lacks_space = False
+        self._closing = self._lacks_space = self._awaits_reader = False
         self.cancelled = False
         """Whether closing had to cancel a compaction."""
         if tuning.read_only:
@@ -204,7 +206,7 @@ class Compactor:
         """Where to go on, after a pause if space is lacking; None if the thread is to end."""
         with self._changed:
             if self._lacks_space and self._wanted is None and not self._closing:
-                self._changed.wait(SPACE_RETRY_S)
+                self._changed.wait(READERS_RETRY_S if self._awaits_reader else SPACE_RETRY_S)
             if self.cancelled or (self._closing and self._lacks_space):
                 first = None
             elif self._wanted is not None:
@@ -216,6 +218,10 @@ class Compactor:
 
     def _has_space(self) -> bool:
         """A compaction that fills the disk would stop all writes."""
+        self._awaits_reader = self._would_hold_headroom()
+        if self._awaits_reader:
+            self._lacks_space = True
+            return False
         tables, free = self._tables, self._room_bytes()
         needed = 2 * min(tables.file_bytes() * self._kept_share, self._tuning.compaction_bytes)
         needed = max(needed, unmerged_bytes(tables.text) * self._kept_share)
@@ -223,6 +229,14 @@ class Compactor:
             self._alive_bytes = self._count_alive(needed)
         self._lacks_space = free < min(needed, self._alive_bytes or inf)
         return not self._lacks_space
+
+    def _would_hold_headroom(self) -> bool:
+        """While a reader holds the replaced tables, each stretch takes space and frees none."""
+        live_bytes = self._tables.file_bytes()
+        if self._figure("total-sst-files-size") <= live_bytes:
+            return False
+        stretch_bytes = STRETCH_BYTES * self._tuning.scale + unmerged_bytes(self._tables.text)
+        return self._room_bytes() - self._tuning.headroom_bytes() < min(live_bytes, stretch_bytes)
 
     def _count_alive(self, limit: float) -> float:
         """The most that a compaction can write, or infinity above a limit. The estimate knows only the last sweep."""

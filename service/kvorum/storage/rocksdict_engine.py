@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import os
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from rocksdict import (
     AccessType,
@@ -183,6 +184,7 @@ class RocksdictEngine:
         # A long view may be the last user of gigabytes of replaced tables. Deleting those must not hold the loop.
         self._view_options.set_background_purge_on_iterator_cleanup(True)
         self._tables = _Tables(database, paused=paused)
+        self.views: WeakSet[View] = WeakSet()
         self._compactor = Compactor(path, self._tables, tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
@@ -294,7 +296,7 @@ class RocksdictEngine:
 
     def snapshot(self) -> View:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
-        return IteratorView(self._database.iter(self._view_options), self._path)
+        return IteratorView(self._database.iter(self._view_options), self._path, self.views)
 
     def empty_cache(self) -> None:
         """Have the next read of each block go to its file. No read can go past the block cache."""
@@ -306,7 +308,7 @@ class RocksdictEngine:
         once = ReadOptions()
         once.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
         once.set_background_purge_on_iterator_cleanup(True)
-        return IteratorView(self._database.iter(once), self._path)
+        return IteratorView(self._database.iter(once), self._path, self.views)
 
     def flush(self) -> None:
         """

@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import shutil
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
 
@@ -21,6 +22,9 @@ if TYPE_CHECKING:
     from kvorum.core.ports import StorageEngine
     from kvorum.core.snapshot import Manifest
     from kvorum.storage.data_directory import DataDirectory
+    from kvorum.storage.engines import Engine
+
+READERS_POLL_S: Final = 0.1
 
 
 class StagedStores:
@@ -43,6 +47,13 @@ class StagedStores:
         self._staged: StorageEngine | None = None
         self._path: Path | None = None
         self._old: StorageEngine | None = None
+        self._old_path = directory.state_path
+        self._deletions: set[asyncio.Task[None]] = set()
+
+    @property
+    def has_other_store(self) -> bool:
+        """Whether a new store is being built, or a replaced one is still on the disk."""
+        return self._path is not None or bool(self._deletions)
 
     async def begin(self) -> StorageEngine:
         """Create an empty store in a new directory."""
@@ -61,19 +72,31 @@ class StagedStores:
         """Make the new store the current one. Without a manifest, the log stays as it is."""
         assert self._staged is not None
         assert self._path is not None
+        self._old_path = self._directory.state_path
         await asyncio.to_thread(self._directory.set_store, self._path, manifest)
         self._old, self.engine, self._staged = self.engine, self._staged, None
 
     async def settle(self) -> None:
-        """Record that the log continues after the snapshot; close and delete the old store."""
+        """Record that the log continues after the snapshot; close the old store, and delete it once it is unread."""
         assert self._path is not None
         await asyncio.to_thread(self._directory.set_store, self._path, None)
+        old, self._old = cast("Engine", self._old), None
+        with contextlib.suppress(StorageFailedError):  # the old store is not needed any more, and may be damaged
+            await asyncio.to_thread(old.close)
+        if old.views:
+            gc.collect()  # the traceback of a failed read can keep a view in a cycle
+        deletion = asyncio.get_running_loop().create_task(self._delete_when_unread(old, self._old_path))
+        self._deletions.add(deletion)
+        deletion.add_done_callback(self._deletions.discard)
         self._path = None
-        old, self._old = self._old, None
-        if old is not None:
-            with contextlib.suppress(StorageFailedError):  # the old store is not needed any more, and may be damaged
-                await asyncio.to_thread(old.close)
-        await asyncio.to_thread(self._directory.remove_other_stores)
+        if not old.views:
+            await deletion
+
+    async def _delete_when_unread(self, old: Engine, path: Path) -> None:
+        # Safety: RocksDB opens a table only when a view reaches it. A backup would break off, or miss rows.
+        while old.views:  # noqa: ASYNC110 - rare
+            await asyncio.sleep(READERS_POLL_S)
+        await asyncio.to_thread(shutil.rmtree, self._directory.pin.release(path), ignore_errors=True)
 
     async def abandon(self) -> None:
         """Close and delete the new store."""
@@ -88,13 +111,15 @@ class StagedStores:
 
     def close(self) -> None:
         """
-        Close all engines; the next start deletes an unfinished new store.
+        Close all engines; the next start deletes the other stores.
 
         On a full disk, data that cannot be flushed is dropped: the log still has it.
 
         Raises:
             DirectoryLostError: The directory was deleted, moved or replaced. The engines are closed all the same.
         """
+        for deletion in self._deletions:
+            deletion.cancel()
         engines = self.engine, self._old, self._staged
         self._staged = self._old = None
         with contextlib.ExitStack() as closing:

@@ -76,7 +76,7 @@ BUGS: Final = (
         "stop cancels the switch",
         "A stop interrupts the commit of the new store.",
         "test_stop_waits_only_for_a_switch",
-        edit(f"{_REBUILDER}.stop", ("not self._consensus.replacement.is_switching", "True")),
+        edit(f"{_REBUILDER}.stop", ("self._consensus.replacement.may_be_cancelled", "True")),
     ),
     _bug(
         "damaged leader is copied",

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager, closing
 
 import pytest
 
+from kvorum.admin.client import AdminClient
 from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client import KvorumClient
@@ -185,3 +186,22 @@ async def test_refused_rebuild_changes_nothing_and_names_the_way(make_cluster):
 
     assert [stores(cluster, node) for node in cluster.nodes] == before
     assert json.loads(first.http("/status")[1])["rebuild"]["phase"] == "refused"
+
+
+@pytest.mark.extended
+async def test_reclaim_waits_for_a_rebuild(make_cluster, tmp_path):
+    """The new store may hold deleted values too."""
+    cluster = make_cluster(patient=False)
+    node, release = cluster.nodes[2], tmp_path / "release"
+    node.program = [node.program[0], "-c", HOLD_COPY.format(release=str(release))]
+    await cluster.serve()
+    await fill(cluster)
+    await ask(node, "members/rebuild", node_id=2)
+    await says(node, "this node rebuilds its store")
+
+    def release_when_named(progress):
+        if "a rebuild" in (progress["waits_for"] or ""):
+            release.touch()
+
+    AdminClient([node.http_endpoint], 60).post_long("/admin/reclaim", {"timeout_s": 60}, release_when_named)
+    assert (release.exists(), len(stores(cluster, node))) == (True, 1)

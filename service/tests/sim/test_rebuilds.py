@@ -150,17 +150,17 @@ def test_crash_leaves_one_store_and_the_whole_log(step, algorithm, power):
 
 @pytest.mark.parametrize("step", [Step.COPY, Step.RECORD, Step.COMMIT], ids=lambda step: step.name)
 def test_stop_waits_only_for_a_switch(step):
-    """Before the switch, a stop gives the rebuild up."""
+    """Before the node records the date of its rebuild, a stop gives the rebuild up."""
 
     async def story(stage):
         await stage.hold_at(step)
         stopping = stage.node.stop()
         await asyncio.sleep(1)
-        assert stopping.done() == (step != Step.COMMIT)
+        assert stopping.done() == (step == Step.COPY)
         stage.node.staging.barrier.open()
         await stopping
         stage.restart(power=True)
-        assert stage.has_new_store == (step == Step.COMMIT)
+        assert stage.has_new_store == (step != Step.COPY)
         await stage.agrees()
 
     play(story)

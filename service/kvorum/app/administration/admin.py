@@ -220,8 +220,9 @@ class Administration:
             )
             return Refusal(ErrorCode.CONFLICT, text)
         outcome = await self._cluster.change(change, timeout_s)
-        if outcome.ok:
-            return _described(change, outcome)
+        return _described(change, outcome) if outcome.ok else self._refusal_of(outcome)
+
+    def _refusal_of(self, outcome: Outcome) -> Refusal:
         if self._standing.alone:
             return Refusal(ErrorCode.UNSUPPORTED, outcome.text)
         # Only an answer of the leader proves that the change was not made.

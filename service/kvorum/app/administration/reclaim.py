@@ -3,18 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.statemachine.rows.layout import SWEEP_KEY
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from kvorum.consensus.consensus import Consensus
     from kvorum.integrity.hashing import StateHasher
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.storage.engines import Engine
+    from kvorum.storage.staging import StagedStores
 
 COMPACTION_POLL_S: Final = 0.02
 READERS_POLL_S: Final = 0.5
@@ -25,18 +26,20 @@ class Reclaimer:
     """RocksDB keeps a replaced table, with its deleted values, until the last view from before is dropped."""
 
     def __init__(
-        self, consensus: Consensus, executor: KvStoreExecutor, hasher: StateHasher, engine: Callable[[], Engine]
+        self, consensus: Consensus, executor: KvStoreExecutor, hasher: StateHasher, stores: StagedStores
     ) -> None:
         self._consensus = consensus
         self._executor = executor
         self._hasher = hasher
-        self._engine = engine
+        self._stores = stores
+
+    def _engine(self) -> Engine:
+        return cast("Engine", self._stores.engine)
 
     async def reclaim(self, timeout_s: float, *, while_advancing: bool) -> dict[str, int] | Refusal:
         """Begin, and wait for the end. With ``while_advancing``, each advance starts the timeout again."""
         consensus = self._consensus
         before = consensus.upkeep.files().bytes
-        consensus.reclaim()
         position, since = None, consensus.clock()
         for pause_s in self._pauses():
             if consensus.standing.damage.may_be_in_table:
@@ -54,10 +57,12 @@ class Reclaimer:
     def waits_for(self) -> str | None:
         """What holds a running reclaim up, in words; None while it works."""
         upkeep = self._consensus.upkeep
-        if upkeep.is_reclaiming:
-            return "free space on the disk" if upkeep.files().lacks_space else None
-        if not self._engine().statistics().held_bytes:
+        if upkeep.is_reclaiming and not upkeep.files().lacks_space:
             return None
+        if self._stores.has_other_store:
+            return "a rebuild or a snapshot to end, and for the last reader of the store that it replaces"
+        if not self._engine().statistics().held_bytes:
+            return "free space on the disk" if upkeep.is_reclaiming else None
         snapshots = self._consensus.snapshots
         long_readers = {
             "a backup": snapshots.is_saving,
@@ -68,7 +73,17 @@ class Reclaimer:
         return f"{readers or 'the scan or a range read'} to release the replaced tables"
 
     def _pauses(self) -> Iterator[float]:
-        """Yields seconds to wait, until all is done. Tables that later compactions replace don't count."""
+        """Yields seconds to wait, until all is done. A store that arrives meanwhile may hold deleted values too."""
+        reclaimed = None
+        while reclaimed is not self._engine():
+            reclaimed = self._engine()
+            yield from self._pauses_of_one_store()
+            while self._stores.has_other_store:
+                yield READERS_POLL_S
+
+    def _pauses_of_one_store(self) -> Iterator[float]:
+        """Tables that later compactions replace don't count."""
+        self._consensus.reclaim()
         while self._consensus.upkeep.is_reclaiming:
             yield COMPACTION_POLL_S
         replaced = _tables_not_in_use(self._engine())
@@ -81,11 +96,10 @@ class Reclaimer:
         sweeper, files = self._executor.sweeper, self._consensus.upkeep.files()
         if sweeper.active:
             return "sweep", sweeper.removed_total, sweeper.swept_to, self._engine().get(SWEEP_KEY)
-        if files.lacks_space:
-            return ("space",)
         if files.compacting:
             return "compaction", files.bytes, self._engine().statistics().compacted_bytes
-        return "readers", self._consensus.snapshots.sent_bytes_total, self._hasher.slices_total
+        snapshots = self._consensus.snapshots
+        return "readers", snapshots.sent_bytes_total, snapshots.received_bytes_total, self._hasher.slices_total
 
 
 def _tables_not_in_use(engine: Engine) -> set[int]:

@@ -73,6 +73,8 @@ class Headroom:
         self._embedded = embedded
         self._share = 1 - settings.quota.volume_share if settings.quota.volume_share else HEADROOM_SHARE
         self._capacity_bytes = 0
+        self._kept_bytes = 0.0
+        """How much must be free for the node to take writes."""
         self.on = embedded or settings.database.reserve_bytes > 0
         self.fullness = Fullness.ROOMY
         self.room_bytes = inf
@@ -95,6 +97,7 @@ class Headroom:
             write_buffer_size_mb=rocksdb.write_buffer_size_mb,
             max_write_buffer_number=rocksdb.max_write_buffer_number,
             block_cache_size_mb=rocksdb.block_cache_size_mb,
+            headroom_bytes=lambda: self._kept_bytes,
         )
         segment_bytes, retain_bytes = wal.segment_bytes, wal.retain_bytes
         if not self.on:
@@ -128,6 +131,7 @@ class Headroom:
         # The unmerged files outgrow the headroom if compactions fall behind, or if they come from a larger volume.
         merge = MERGE_MARGIN * (store.unmerged_bytes + store.unflushed_bytes + STORE_COPIES * uncommitted_bytes)
         self.room_bytes = room = left - max(headroom, merge)
+        self._kept_bytes = max(headroom, merge) + store.unflushed_bytes
         slack = headroom / SLACK_PARTS
         if room <= (slack if self.fullness == Fullness.FULL else 0):
             self.fullness, self.write_bytes = Fullness.FULL, 0

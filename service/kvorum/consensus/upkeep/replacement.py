@@ -59,7 +59,9 @@ class Replacement:
         self._executor = cast("KvStoreExecutor", dependencies.state)
         self._check: Callable[[], None] = lambda: None
         self.is_switching = False
-        """The disk may name the new store already. Now an error must end the process, and nobody may cancel."""
+        """The disk may name the new store already. Now an error must end the process."""
+        self.may_be_cancelled = True
+        """False from the last step on, which announces the switch."""
         self.steps_total = 0
         """Rises while a replacement advances."""
 
@@ -89,9 +91,11 @@ class Replacement:
             staged = await self._open(engine, manifest)
             await self._come_close(staged)
             await self._come_level(staged)
+            self.may_be_cancelled = False
             await last_step()
             await self._switch(staged, manifest)
         finally:
+            self.may_be_cancelled = True
             if not self.is_switching:
                 self._applier.go_on()
                 await self._staging.abandon()

@@ -210,7 +210,7 @@ class WatchCall(ReadCall, method="watch"):
         if self.refusal is not None:
             self.fail(self.refusal)
             return
-        asked = (self.wanted, self.position, self.limit, state.applied_index)
+        asked = (self.wanted, self.position, self.limit, state.applied_index, state.feed)
         if (answer := watchers.answer) is not None and answer.asked == asked:
             yield from self._repeat(answer)
             return

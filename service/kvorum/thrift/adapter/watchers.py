@@ -104,7 +104,7 @@ class Answer(NamedTuple):
     """A reply that several calls may get: those that ask the same."""
 
     asked: object
-    """Ranges, position and limit of the call, and what was applied."""
+    """Ranges, position and limit of the call, what was applied, and the feed of the store."""
     events: int
     """How many are in it."""
     rest: bytes
@@ -116,6 +116,8 @@ class SharedChanges:
 
     def __init__(self, state: AppliedState) -> None:
         self._state = state
+        self._feed = state.feed
+        """Stands for the store from which the parts were read. A rebuild replaces a store whose values were wrong."""
         self._parts: list[Commits] = []
         self._bytes = 0
         self._groups = 0
@@ -125,14 +127,15 @@ class SharedChanges:
     def after(self, position: Index) -> Commits:
         """Changes after a version that is applied and readable; not always all, see `Commits.upto`."""
         parts, state = self._parts, self._state
+        if state.feed is not self._feed or (parts and position > parts[-1].upto):
+            parts.clear()
+            self._feed = state.feed
+            self._bytes = self._groups = self._groups_changes = 0
         if parts and position < parts[-1].upto:
             for commits in reversed(parts):
                 if commits.after <= position:
                     return commits
             return state.feed.read(position, state.applied_index)
-        if parts and position > parts[-1].upto:
-            parts.clear()
-            self._bytes = self._groups = self._groups_changes = 0
         commits = state.feed.read(position, state.applied_index)
         parts.append(commits)
         self._bytes += commits.size

@@ -21,6 +21,7 @@ VOLUME_BYTES = 300_000
 @pytest.mark.parametrize("name", as_params(ENGINES))
 def test_held_tables_count_as_free_space_until_and_after_their_release(name, tmp_path) -> None:
     """The volume holds nothing but the tables."""
+
     def statvfs(_path):
         used = sum(file.stat().st_size for file in tmp_path.glob("*.sst"))
         return SimpleNamespace(f_frsize=1, f_blocks=VOLUME_BYTES, f_bavail=VOLUME_BYTES - used)

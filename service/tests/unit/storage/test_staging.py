@@ -17,6 +17,7 @@ from kvorum.storage.pin import DirectoryLostError
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from tests.support.waiting import eventually
 from tests.unit.storage.log_under_test import LogUnderTest, configuration, entry
 
 if TYPE_CHECKING:
@@ -204,3 +205,20 @@ def test_install_does_not_name_its_store_in_a_copy_that_has_taken_the_place(old:
         stores.close()
     directory.close()
     assert found(old) == found(aside) == (b"old", 0)
+
+
+async def test_replaced_store_stays_until_its_last_view_is_dropped(old: Path) -> None:
+    """RocksDB may not have opened all the tables that the view needs."""
+    directory = DataDirectory.open(old)
+    stores = StagedStores(directory, RocksdictEngine.open)
+    rows = stores.engine.snapshot().iterate(b"", b"z")
+    await stores.begin()
+    await stores.commit(None)
+    await stores.settle()
+
+    assert (stores.has_other_store, any(old.glob("state/*.sst"))) == (True, True)
+    assert list(rows) == [(b"key", b"old")]
+    await eventually(lambda: not stores.has_other_store, "the old store is deleted")
+    assert [path.name for path in old.glob("state*")] == ["state.1"]
+    stores.close()
+    directory.close()
