@@ -36,6 +36,9 @@ Only the stretch bounds the space of a step: RocksDB takes two small files toget
 the level below. So the stretch shrinks on a small volume.
 """
 
+STRETCH_OVERSHOOT: Final = 2
+"""A stretch also rewrites the files that reach into it, so it may write so many times its length."""
+
 CLOSE_WAIT_S: Final = 5.0
 """How long closing waits for a compaction that is due. Programs that end at once would never finish one otherwise."""
 
@@ -235,7 +238,7 @@ class Compactor:
         live_bytes = self._tables.file_bytes()
         if self._figure("total-sst-files-size") <= live_bytes:
             return False
-        stretch_bytes = STRETCH_BYTES * self._tuning.scale + unmerged_bytes(self._tables.text)
+        stretch_bytes = STRETCH_OVERSHOOT * STRETCH_BYTES * self._tuning.scale + unmerged_bytes(self._tables.text)
         return self._room_bytes() - self._tuning.headroom_bytes() < min(live_bytes, stretch_bytes)
 
     def _count_alive(self, limit: float) -> float:

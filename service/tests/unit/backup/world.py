@@ -162,7 +162,7 @@ class World:
             "cli.snapshot_save.time": self.now_s,
             "cli.snapshot_save.monotonic": self.now_s,
             "cli.snapshot_save.print_summary": lambda *_: None,
-            "app.last_backup._now_ms": lambda: self.now_ms,
+            "app.administration.last_backup._now_ms": lambda: self.now_ms,
             "backup.destination.datetime": SimpleNamespace(now=lambda zone: datetime.fromtimestamp(self.now_s(), zone)),
             "backup.destination.locate": self.locate,
             "backup.source.locate": self.locate,

@@ -32,6 +32,9 @@ class Operations:
     async def perform(self, action: str, _: Mapping[str, Any]) -> Mapping[str, Any]:
         return {"done": action}
 
+    def reclaim_progress(self):
+        return {}
+
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes]:
         async def chunks() -> AsyncIterator[bytes]:
             yield b"all data"
