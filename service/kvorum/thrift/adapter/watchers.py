@@ -137,6 +137,11 @@ class SharedChanges:
                     return commits
             return state.feed.read(position, state.applied_index)
         commits = state.feed.read(position, state.applied_index)
+        self._keep(commits)
+        return commits
+
+    def _keep(self, commits: Commits) -> None:
+        parts = self._parts
         parts.append(commits)
         self._bytes += commits.size
         self._groups += 1
@@ -149,7 +154,6 @@ class SharedChanges:
             del parts[: (len(parts) + 1) // 2]
             self._groups = min(self._groups, len(parts))
             self._bytes = sum(commits.size for commits in parts)
-        return commits
 
     def event(self, commits: Commits, place: int, ranges: Located) -> bytes:
         """A change as an event on the wire; made once, however many are told."""
