@@ -212,8 +212,11 @@ failover: $(READY) ## measure a writer's pause when the leader is killed or froz
 sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd; SICK=--help
 	@$(MEASURE) sick $(SICK)
 
-fleet: $(READY) ## measure hundreds of programs, and twice as much load as fits; FLEET=--help
-	@$(MEASURE) fleet $(FLEET)
+# This environment has Redis's client, without hiredis.
+MEASURE_FRAMEWORKS = $(subst $(BIN)/,$(FRAMEWORKS)/bin/,$(MEASURE))
+
+fleet: $(FRAMEWORKS)/django/.ready ## measure hundreds of programs, and twice as much load as fits; needs redis-server; FLEET=--help
+	@$(MEASURE_FRAMEWORKS) fleet $(FLEET)
 
 false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader; ALARMS=--help
 	@$(MEASURE) false-alarms $(ALARMS)
@@ -233,7 +236,7 @@ cache-bounds: install-celery ## overfill and flood the memory cache, and watch t
 	@$(MEASURE_CELERY) cache-bounds $(TRIAL)
 
 sockets: $(FRAMEWORKS)/django/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server; TRIAL=--help
-	@$(subst $(BIN)/,$(FRAMEWORKS)/bin/,$(MEASURE)) sockets $(TRIAL)
+	@$(MEASURE_FRAMEWORKS) sockets $(TRIAL)
 
 archive: $(READY) ## measure what archiving costs clients, and the speed of replay; ARCHIVE=--help
 	@$(NEED_C)

@@ -115,7 +115,7 @@ def _published(report: Report) -> str:
             f"Restarted stores with {report['keys']:,} keys; medians of {report['rounds']} alternating runs of "
             f"{report['seconds']:g} s. {versions}. Servers and programs shared {report['cores']} cores "
             f"({report['cpu']}) and {report['memory_gib']:.0f} GiB; an fsync took {report['fsync_ms']:.2f} ms, and "
-            f"other programs used {report['load']['during']:.2f} cores. Commit {report['commit']}."
+            f"other programs used {report['load']['during']:.2f} cores."
         ),
         "A ratio is the median of the rounds' ratios, and not the quotient of the two rates beside it.",
     ]

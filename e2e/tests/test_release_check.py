@@ -12,10 +12,11 @@ from cluster.release import ROOT
 
 pytestmark = pytest.mark.needs("git")
 
+FIRST = ["sick", "false-alarms", "fleet"]
 MAKEFILE = """
 Makefile: ;
 %:
-\t@echo $@ $(SIM_FIRST) $(SIM_SEEDS) $(FIGURES)
+\t@echo $@ $(SIM_FIRST) $(SIM_SEEDS) $(FIGURES) $(TESTS)
 \t@test $@ != "$$BROKEN"
 \t@test $@ != "$$WRITING" || touch forgotten
 """
@@ -36,8 +37,8 @@ class Checkout:
     def __init__(self, folder):
         self.folder = folder
         (folder / ".ci").mkdir(parents=True)
-        shutil.copy(ROOT / ".ci/release", folder / ".ci")
-        shutil.copy(ROOT / ".ci/e2e", folder / ".ci")
+        for name in ("release", "due", "readers", "e2e"):
+            shutil.copy(ROOT / ".ci" / name, folder / ".ci")
         for name in ("packages", "run", "tools"):
             (folder / ".ci" / name).write_text("#!/bin/sh\nnewest=python\n")
             (folder / ".ci" / name).chmod(0o755)
@@ -64,10 +65,16 @@ class Checkout:
     def check(self, *parts, **variables):
         """The exit status, and the parts that have run."""
         done = self.run(".ci/release", *parts, **{"KUBECONFIG": "unread"} | variables)
-        return done.returncode, re.findall(r"^(?:passed|FAILED) (\w+)", done.stdout, re.MULTILINE)
+        return done.returncode, re.findall(r"^(?:passed|FAILED) (\S+)", done.stdout, re.MULTILINE)
 
     def parts_that_are(self, state):
-        return re.findall(rf"^(\w+) +{state}", self.run(".ci/release", "--status").stdout, re.MULTILINE)
+        return re.findall(rf"^(\S+) +{state}", self.run(".ci/release", "--status").stdout, re.MULTILINE)
+
+    def retested(self, commit, target):
+        """The test files that the part `edits` gave to a target of make."""
+        (log,) = self.folder.glob(f"build/release/*/edits-{commit}-*.log")
+        (call,) = re.findall(rf"^{target} .*", log.read_text(), re.MULTILINE)
+        return set(re.findall(r"test_(\w+)\.py", call))
 
     def simulated(self):
         """The first seed and the number of histories."""
@@ -80,10 +87,10 @@ def checkout(tmp_path):
 
 
 def test_calls_add_up_and_run_nothing_twice(checkout):
-    """The simulator comes first."""
-    first, *others = checkout.run(".ci/release", "--list").stdout.split()
+    """No edit is untested when the suites have met the same commit."""
+    first, *others, _edits = checkout.run(".ci/release", "--list").stdout.split()
 
-    assert checkout.check(first) == (0, ["raft"])
+    assert checkout.check(first) == (0, ["sick"])
     assert checkout.check("--status") == (1, [])
     assert checkout.check() == (0, others)
     assert checkout.check() == checkout.check("--status") == (0, [])
@@ -95,14 +102,64 @@ def test_repair_repeats_only_the_parts_that_it_can_affect(checkout):
     _, parts = checkout.check()
 
     repair = checkout.commit({"helm/kvorum/values.yaml": "", "service/kvorum/raft/DESIGN.md": ""})
-    assert checkout.check() == (0, ["extended", "kubernetes", "large", "ci"])
+    assert checkout.check() == (0, ["extended", "kubernetes", "large", "ci", "edits"])
     assert checkout.parts_that_are(f"passed on {repair}") == ["extended", "kubernetes", "large", "ci"]
 
     checkout.commit({"client/kvorum_client/celery/_channel.py": ""})
-    assert checkout.parts_that_are(f"passed on {first}") == ["raft", "paxos", "crash"]
+    assert checkout.parts_that_are(f"passed on {first}") == [*FIRST, "raft", "paxos", "crash", "guards", "figures"]
 
     checkout.commit({"service/kvorum/storage/new.py": ""})
+    assert checkout.parts_that_are("passed on") == ["guards", "figures"]
+
+    checkout.commit({"e2e/bench/prices.json": ""})
     assert checkout.parts_that_are("due") == parts
+
+
+READERS = {
+    "client/frameworks/celery/tests/test_by_name.py": 'read("docs/guide.md")',
+    "service/tests/process/test_by_pattern.py": 'DOCS.glob("*.md")',
+    "service/tests/process/test_by_helper.py": "from tests.support import pages",
+    "service/tests/support/pages.py": 'read(DOCS / "guide.md")',
+    "e2e/chart/tests/conftest.py": "from tests.support.pages import read",
+    "e2e/chart/tests/test_by_fixture.py": "",
+    "client/tests/test_other_page.py": 'read("docs/other.md")',
+    "e2e/tests/test_scenario.py": "@pytest.mark.smoke",
+}
+
+
+def test_page_repeats_only_its_readers(checkout):
+    """A failure keeps them due, and a pass settles them."""
+    checkout.commit(READERS)
+    checkout.check()
+
+    checkout.commit({"docs/guide.md": ""})
+    assert int(re.search(r"(\d+) minutes", checkout.run(".ci/release", "--status").stdout)[1]) <= 10
+    assert checkout.check(BROKEN="test-all") == (1, ["edits"])
+
+    second_try = checkout.commit({})
+    assert checkout.check() == (0, ["edits"])
+    assert checkout.retested(second_try, "test-all") == {"by_pattern", "by_helper", "by_fixture"}
+    assert checkout.retested(second_try, "celery") == {"by_name"}
+
+    other = checkout.commit({"docs/other.md": ""})
+    assert checkout.check() == (0, ["edits"])
+    assert checkout.retested(other, "test-all") == {"by_pattern", "other_page"}
+
+
+def test_test_file_repeats_itself_and_the_seeded_bugs(checkout):
+    """A smoke scenario needs its cluster, and a helper can break any test."""
+    checkout.commit(READERS)
+    checkout.check()
+
+    edit = checkout.commit({"client/tests/test_other_page.py": ""})
+    assert checkout.check() == (0, ["teeth", "edits"])
+    assert checkout.retested(edit, "test-all") == checkout.retested(edit, "oldest") == {"other_page"}
+
+    checkout.commit({"e2e/tests/test_scenario.py": "@pytest.mark.smoke\n"})
+    assert checkout.parts_that_are("due") == ["kubernetes", "edits"]
+
+    checkout.commit({"service/tests/support/pages.py": ""})
+    assert {"oldest", "newest", "extended", "ci"} <= {*checkout.parts_that_are("due")}
 
 
 def test_publishing_the_figures_does_not_repeat_their_benchmarks(checkout):
@@ -112,10 +169,10 @@ def test_publishing_the_figures_does_not_repeat_their_benchmarks(checkout):
     for method in (".ci/figures", "e2e/bench/steady.py"):
         checkout.check("figures")
         checkout.commit(dict.fromkeys(published, method))
-        assert checkout.parts_that_are("passed") == ["figures"]
+        assert checkout.parts_that_are("passed on") == ["figures"]
 
         checkout.commit({method: ""})
-        assert checkout.parts_that_are("passed") == []
+        assert checkout.parts_that_are("passed on") == []
 
 
 @pytest.fixture
@@ -162,11 +219,19 @@ def test_second_run_hides_no_failure(checkout):
 
 
 def test_each_release_has_new_seeds_and_changed_consensus_gets_more(checkout):
-    """A repair meets the same seeds again."""
+    """A repair meets the same seeds again. Once the long run has passed, only a change of consensus repeats it."""
     first, few = checkout.simulated()
 
     checkout.commit({"service/kvorum/paxos/machine.py": ""})
-    assert checkout.simulated() == (first, 2000) != (first, few)
+    checkout.check("raft", BROKEN="sim")
+    checkout.commit({"service/kvorum/storage/repair.py": ""})
+    assert checkout.simulated() == (first, 2000)
+
+    checkout.commit({"service/kvorum/storage/repair.py": "another"})
+    assert checkout.simulated() == (first, few) == (first, 450)
+
+    checkout.commit({"service/kvorum/raft/repair.py": ""})
+    assert checkout.simulated() == (first, 2000)
 
     checkout.commit({"service/kvorum/__init__.py": '__version__ = "0.9.1-rc.1"'})
     assert checkout.simulated()[0] == first + 100_000
@@ -199,4 +264,4 @@ def test_changed_checkout_gets_no_result(checkout):
     """That holds for a change during a part, and for one before the start."""
     assert checkout.check("crash", WRITING="crash")[0] == 2
     assert checkout.check("abuse") == (2, [])
-    assert checkout.parts_that_are("passed") == []
+    assert checkout.parts_that_are("passed on") == []

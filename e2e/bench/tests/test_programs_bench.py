@@ -76,7 +76,7 @@ def test_further_rows_get_a_table_for_each_pair_of_stores_and_count_in_no_mean()
 
 
 def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
-    """The page names the commit and the load of the run, not those of the moment."""
+    """The page names the load of the run, not that of the moment."""
     figures = _report()
     result = {name: figures.pop(name) for name in ("commit", "load")} | {"benchmark": "bench.programs", "error": None}
     result["machine"] = {name: figures.pop(name) for name in ("cpu", "cores", "memory_gib", "fsync_ms")}
@@ -87,7 +87,7 @@ def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
 
     assert runner.main(["programs", "--report", str(root / "kept"), "--publish"]) == 0
     assert MEAN in (root / PAGE).read_text()
-    assert "other programs used 0.01 cores. Commit abc1234." in (root / PAGE).read_text()
+    assert "other programs used 0.01 cores.\n" in (root / PAGE).read_text()
 
 
 def test_nothing_is_published_without_all_rows_and_marks(root):
