@@ -1,5 +1,5 @@
 """
-What `kvorum archive` costs clients at the sustained peak, whether it keeps up, and how fast its archive is replayed.
+What `kvorum archive` costs clients at the peak of writes, whether it keeps up, and how fast its archive is replayed.
 
 Starts three fresh nodes that keep 30 s of history, and SeaweedFS. 64 connections overwrite 100,000 random values
 without a pause. The archiver encrypts, and stores once in each window. It is frozen for one window, catches up in the
