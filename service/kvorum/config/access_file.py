@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Final, Literal
 
 from pydantic import Field, ValidationError
 
+from kvorum.config._quotes import advice_on_quotes
 from kvorum.config.settings import Section
 from kvorum.config.sources import parse_toml
 from kvorum.config.text import clean, decode_text
@@ -80,7 +81,8 @@ def _parsed(content: bytes) -> AccessFile:
             "missing": "it is missing",
             "model_type": "it must be a table",
         }
-        msg = f"{entry}: {said.get(flaw['type'], flaw['msg'])}"
+        problem = said.get(flaw["type"]) or flaw["msg"] + advice_on_quotes(flaw["input"], flaw["type"])
+        msg = f"{entry}: {problem}"
         raise ValueError(msg) from None
 
 

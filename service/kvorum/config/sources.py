@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, get_origin
 
 from pydantic import ValidationError
 
+from kvorum.config._quotes import advice_on_quotes
 from kvorum.config._units import doubt_about, in_unit_of, other_spelling
 from kvorum.config.describe import allowed, base_type
 from kvorum.config.names import LISTEN, PREDECESSORS_KEYS, SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
@@ -46,6 +47,7 @@ class Value(NamedTuple):
 
     value: object
     source: str
+    is_from_file: bool = False
 
 
 Values = dict[tuple[str, str], Value]
@@ -195,7 +197,7 @@ def _read_table(path: Path, section: str, table: dict[str, object], warnings: li
     if knobs:
         warnings.append(f"{path}: [{section}] is ignored in part, the engine has no such knobs: {', '.join(knobs)}")
     return {
-        (section, key): Value(tuple(value) if isinstance(value, list) else value, str(path))
+        (section, key): Value(tuple(value) if isinstance(value, list) else value, str(path), is_from_file=True)
         for key, value in table.items()
         if key in known
     }
@@ -284,11 +286,13 @@ def _build(name: str, kind: type[Section], values: Values, warnings: list[str]) 
         try:
             return kind.model_validate({key: in_unit_of(key, value.value) for key, value in given.items()})
         except ValidationError as error:
-            key = str(error.errors()[0]["loc"][0])
+            flaw = error.errors()[0]
+            key = str(flaw["loc"][0])
             bad = given.pop(key)
-            complaint = bad_value(
-                bad.source, name, key, bad.value, allowed(kind.model_fields[key]) + other_spelling(key)
-            )
+            must_be = allowed(kind.model_fields[key]) + other_spelling(key)
+            if bad.is_from_file:
+                must_be += advice_on_quotes(bad.value, flaw["type"])
+            complaint = bad_value(bad.source, name, key, bad.value, must_be)
             if not kind.tuning:
                 raise complaint from None
             warnings.append(f"{complaint}; the default stays")
