@@ -23,7 +23,8 @@ if TYPE_CHECKING:
     from kvorum.statemachine.rows.access import AccessRecords
 
 _RIGHTS_CHANGED: Final = Refusal(
-    ErrorCode.UNAVAILABLE, "rights were changed while this node caught up with the cluster; nothing was done, ask again"
+    ErrorCode.UNAVAILABLE,
+    "rights may have changed while this node caught up with the cluster; nothing was done, ask again",
 )
 
 _FULL: Final = Refusal(ErrorCode.OVERLOADED, "too many writes wait until this node has caught up; back off and retry")

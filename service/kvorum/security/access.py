@@ -38,9 +38,17 @@ AUDIT_LINES_MAX: Final = 50
 """Refusals that are logged in `AUDIT_INTERVAL_S`; the others are counted."""
 AUDIT_INTERVAL_S: Final = 10.0
 
-_UNSURE: Final = Refusal(
+# Why a client has lost a right. The code is UNAVAILABLE, so the client asks again, and that request is judged anew.
+RIGHTS_CHANGED: Final = Refusal(
+    ErrorCode.UNAVAILABLE, "the rights of this client were changed while it waited; nothing was done, ask again"
+)
+TOKEN_ENDED: Final = Refusal(
+    ErrorCode.UNAVAILABLE, "the token of this client ended or was replaced while it waited; nothing was done, ask again"
+)
+UNSURE: Final = Refusal(
     ErrorCode.UNAVAILABLE,
-    "this node has not heard a leader for some time and cannot know whether this is still allowed; ask another one",
+    "this node lags or has not heard a leader for some time and cannot know whether this is still allowed; "
+    "ask another one",
 )
 
 log = structlog.get_logger("kvorum.audit")
@@ -116,7 +124,7 @@ class Access:
         for role in {*account.roles, *everybody.roles}:
             grants += self._accounts.get(role, nobody).grants
         if self.unsure:
-            return Rights(user, grants, _UNSURE)
+            return Rights(user, grants, UNSURE)
         return None if any(grant.right == Right.ADMIN for grant in grants) else Rights(user, grants)
 
 

@@ -23,13 +23,14 @@ import asyncio
 import math
 from typing import TYPE_CHECKING, Final, cast
 
+from kvorum.security.access import RIGHTS_CHANGED, TOKEN_ENDED
 from kvorum.thrift._connection.caller import Caller
 from kvorum.thrift._connection.memory import Memory
 from kvorum.thrift._connection.parser import Parser
 from kvorum.thrift._connection.pipeline import BATCH_BYTES, Pipeline
 from kvorum.thrift._connection.retries import Retries
 from kvorum.thrift._connection.stream import Stream
-from kvorum.thrift.adapter.shared_watches import RIGHTS_CHANGED, SharedWatches
+from kvorum.thrift.adapter.shared_watches import SharedWatches
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError
 from kvorum.thrift.routes import FEW_BYTES
@@ -428,17 +429,17 @@ class Connection(asyncio.Protocol):
     def prove(self, proof: str, until: float = math.inf, token: str = "") -> None:
         """Give the client the rights of a token; `Caller` explains the arguments."""
         self.caller.prove(proof, until, token)
-        self.refresh_rights()
+        self.refresh_rights(TOKEN_ENDED)
 
-    def refresh_rights(self) -> None:
+    def refresh_rights(self, cause: Refusal = RIGHTS_CHANGED) -> None:
         """Look the client's rights up. If the client has lost one, refuse the calls that can still be stopped."""
         has_lost_rights = self.caller.refresh_rights(self.edge.access)
         if self._memory.choose_backlog():
             self._charge_memory()
         if has_lost_rights:
-            self.pipeline.refuse_unfinished(RIGHTS_CHANGED)
+            self.pipeline.refuse_unfinished(cause)
             if self._watches is not None:
-                self._watches.check()
+                self._watches.check(cause)
 
     def send_away(self, refusal: Refusal) -> None:
         """Send a client that retries to another node: refuse its running calls, or else its next call."""

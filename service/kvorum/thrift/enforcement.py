@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.operations import Consistency
-from kvorum.security.access import UNPROVEN
+from kvorum.security.access import RIGHTS_CHANGED, UNPROVEN, UNSURE
 
 if TYPE_CHECKING:
     import asyncio
@@ -48,7 +48,7 @@ class Enforcement:
         """The records have changed: they count at once, for open connections too."""
         records = self._edge.state.access
         changed = self._edge.access.load(records.records, closed=records.closed)
-        self._limit_all()
+        self._limit_all(RIGHTS_CHANGED)
         if changed and records.closed:
             self._edge.routing.rights_changed()
             self._edge.admission.rights_changed_at = self._edge.clock()
@@ -56,9 +56,9 @@ class Enforcement:
             self._timer.cancel()
         self._look()
 
-    def _limit_all(self) -> None:
+    def _limit_all(self, cause: Refusal) -> None:
         for connection in self._connections:
-            connection.refresh_rights()
+            connection.refresh_rights(cause)
 
     def _look(self) -> None:
         """End rights whose proof has run out, and all of them while this node may have missed a change."""
@@ -88,7 +88,7 @@ class Enforcement:
     def _judge(self) -> None:
         edge = self._edge
         if edge.access.doubt(unsure=not edge.routing.is_recent(self._confirmed)):
-            self._limit_all()
+            self._limit_all(UNSURE)
 
     def answered(self, confirmed: float) -> None:
         """This node has applied all that was committed at a moment, so it knew then who might do what."""

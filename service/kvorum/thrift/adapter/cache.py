@@ -43,7 +43,7 @@ _WRITES: Final = {
 }
 _VALUES_OF_ONE_KEY: Final = {Kind.ADD: 1, Kind.REPLACE: 2, Kind.TOUCH: 0, Kind.INCREMENT: 0, Kind.INCREMENT_OR_ADD: 0}
 _INCREMENTS: Final = (Kind.INCREMENT, Kind.INCREMENT_OR_ADD)
-_INTERRUPTED: Final = "this node has stepped aside, or the client's rights have changed, during this write; retry"
+_INTERRUPTED: Final = "this node has stepped aside, or cannot confirm the client's rights, during this write; retry"
 
 
 class CacheCall(ReadCall):

@@ -12,6 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.security.access import RIGHTS_CHANGED
 from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.watch import WatchCall
 from kvorum.thrift.adapter.watchers import remaining
@@ -37,9 +38,6 @@ CALL_BYTES: Final = 1000
 RANGE_BYTES: Final = 200
 """Memory of a call, and of each of its ranges beside the keys."""
 
-RIGHTS_CHANGED: Final = Refusal(
-    ErrorCode.UNAVAILABLE, "the rights of this client were changed while it waited; nothing was done, ask again"
-)
 _FULL: Final = Refusal(ErrorCode.OVERLOADED, "this node has as many watches as it has memory for; use another node")
 
 
@@ -50,6 +48,7 @@ class SharedWatches:
         self._edge = edge
         self.write = write
         self.is_choked = is_choked
+        self.why_rights_ended = RIGHTS_CHANGED
         self.is_gone = False
         self.calls: dict[int | None, _SharedCall] = {}
         """By their `watch_id`."""
@@ -122,8 +121,9 @@ class SharedWatches:
 
         self._sweep(refuse)
 
-    def check(self) -> None:
+    def check(self, cause: Refusal) -> None:
         """Refuse the calls that the client's rights don't allow."""
+        self.why_rights_ended = cause
         self._sweep(_SharedCall.check)
 
     def drop(self) -> None:
@@ -162,7 +162,7 @@ class _SharedCall(WatchCall):
         """Fail unless the client may still read all its ranges."""
         rights = self.connection.caller.rights
         if rights is not None and any(rights.range(Right.READ, *each) for each in self.wanted):
-            self.fail(RIGHTS_CHANGED)
+            self.fail(self._group.why_rights_ended)
 
     def end(self) -> None:
         """Answer now, without events."""

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.security.accounts import Account, Grant, hash_of
 from kvorum.security.service_accounts import ServiceAccounts
+from kvorum_idl import WatchRange
 from tests.support.edge_calls import close
 from tests.support.waiting import eventually
 from tests.unit.security.pod_tokens import FIRST_PUBLIC, ISSUER, token
@@ -101,3 +102,35 @@ async def test_node_that_has_just_started_does_not_call_a_new_token_wrong(edge, 
     waiting[-1].serve()
     (reply,) = await line.replies(1)
     assert reply.response.user == "ana"
+
+
+def fall_behind(edge) -> None:
+    edge.routing.recent_after = edge.now
+
+
+def outlive_token(edge) -> None:
+    edge.now += 86_400
+
+
+def revoke(edge) -> None:
+    close(edge, shop=Account(service_accounts=("shop/web",)))
+
+
+@pytest.mark.parametrize(
+    ("lose_rights", "cause"),
+    [(fall_behind, "has not heard a leader"), (outlive_token, "token of this client ended"), (revoke, "were changed")],
+)
+async def test_waiting_calls_are_told_why_their_rights_ended(edge, line, closed, wire, lose_rights, cause) -> None:
+    """A read and a shared watch. Their code makes a client ask again."""
+    closed(shop=Account(grants=(Grant("read"),), service_accounts=("shop/web",)))
+    assert (await line.call("authenticate", token=token())).success
+    edge.routing.hold_reads = True
+    line.send(wire.message("watch", 1, ranges=[WatchRange(b"a", b"b")], from_version=0, watch_id=1))
+    line.send(wire.message("get", 2, key=b"k"))
+    assert not await line.replies()
+
+    lose_rights(edge)
+
+    await eventually(lambda: line.connection.idle)
+    refusals = [reply.response for reply in await line.replies(2)]
+    assert [(each.error_code, cause in each.error) for each in refusals] == [("UNAVAILABLE", True)] * 2
