@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import sys
+from contextlib import suppress
 from http.client import BadStatusLine, HTTPConnection, HTTPException, HTTPResponse
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final
@@ -209,7 +210,8 @@ class AdminClient:
         if body is not None:
             headers["Content-Type"] = "application/json"
         try:
-            connection.request(method, path, body, headers)
+            with suppress(BrokenPipeError):  # a node can refuse and close before the body is sent; its answer says why
+                connection.request(method, path, body, headers)
             response = connection.getresponse()
             if response.status == _OK:
                 return response
