@@ -178,11 +178,15 @@ class Meter:
         return passed_s - max(0.0, late_s - TICK_S)
 
     def _has_slow_links(self, now: float) -> bool:
-        """A round trip also waits for the own loop, more than once. That loop may only just have become slow."""
+        """A round trip also waits for the own loop, more than once."""
         if self._links_s <= FLOOR_S:
             return False
+        return self._links_s > 4 * self._loop_delay_s(now, WINDOW_S)
+
+    def _loop_delay_s(self, now: float, window_s: float) -> float:
+        """How long a round trip waits for this loop. Round trips are slow at once, while a window's mean must grow."""
         lately_s = self._loop.figure(now, LOST_S) * WINDOW_S / LOST_S
-        return self._links_s > 4 * max(self._loop.figure(now), lately_s)
+        return max(self._loop.figure(now, window_s), lately_s)
 
     def round_trip(self, now: float, peer: NodeId, process: int, trip_s: float) -> None:
         """A peer has answered. Its usual round trip is the shortest one to this process: the distance."""
@@ -209,13 +213,16 @@ class Meter:
     def figures(self, now: float, window_s: float = TOLD_S) -> dict[str, float]:
         """See `judge.Vitals.waits`."""
         loop_s = self._loop.figure(now, window_s)
-        links_s = max(self._links_s, self._links_peak[0]) if window_s == TOLD_S else self._links_s
+        if window_s == TOLD_S:  # this loop slows the round trips of the peers, who must not blame their links
+            network_s = max(self._links_s, self._links_peak[0]) + self._loop_delay_s(now, window_s)
+        else:
+            network_s = self._links_s + loop_s
         return {
             Sickness.STORE: loop_s + self._apply.figure(now, window_s),
             # For 10 ms of work: on a crowded machine the leader waits longest only because it has most to do.
             Sickness.CPU: 0.01 * self._late_share / max(self._cpu_share, 0.01),
             Sickness.DISK: self.log.figure(now, window_s),
-            Sickness.NETWORK: links_s + loop_s,  # its loop slows the round trips of its peers
+            Sickness.NETWORK: network_s,
         }
 
     def told(self, now: float) -> dict[str, float]:

@@ -5,7 +5,8 @@ from itertools import cycle
 import pytest
 
 from kvorum.consensus.loop.ticker import TICK_S
-from kvorum.consensus.sickness.waits import Meter, Sample
+from kvorum.consensus.sickness.judge import RATIO
+from kvorum.consensus.sickness.waits import LOST_S, Meter, Sample
 
 
 def reasons(seconds, *, late_s=(0,), cpu=0.0, store=0.0, sync_s=(), commits=True, stalled=False, trips_s=()):
@@ -71,6 +72,17 @@ def test_loop_that_begins_to_stand_still_does_not_blame_its_links():
         meter.look(now, late_s, Sample(0, 0, 0, False, 0, 0, 0, False))
 
         assert "network" not in meter.slow(now)
+
+
+@pytest.mark.parametrize("late_s", [0.04, 0.07, 0.2])
+def test_loop_that_begins_to_stand_still_does_not_seem_swift_to_its_peers(late_s):
+    """A peer's round trips wait for this loop. The peer judges its links after `LOST_S`, by slightly older news."""
+    meter, now = Meter(0.0, 0.5), 0.0
+    trip_s = TICK_S + late_s
+    while now < LOST_S - 0.1:
+        meter.look(now := now + trip_s, late_s, Sample(0, 0, 0, False, 0, 0, 0, False))
+
+    assert meter.told(now)["network"] > trip_s / RATIO
 
 
 def test_wait_for_a_processor_is_that_for_the_same_work():
