@@ -57,6 +57,12 @@ def _rounded(ratio: float) -> str:
     return f"{ratio:.1f}" if ratio >= 0.1 else f"{ratio:.1g}"
 
 
+def _with_range(ratio: Ratio) -> str:
+    """The range is left out if its ends round to the same figure."""
+    median, lowest, highest = map(_rounded, ratio)
+    return median if lowest == highest else f"{median} ({lowest} to {highest})"
+
+
 def _two_digits(figure: float) -> str:
     """A rate or a time with two significant digits."""
     rounded = float(f"{figure:.2g}")
@@ -82,7 +88,7 @@ def _rates(rows: list[Row], report: Report | None = None) -> str:
     body = [
         [row["call"], str(row["programs"])]
         + [_two_digits(_median(row, store, "rate")) for store in stores]
-        + [_rounded(_ratio(row, rival)) for rival in rivals]
+        + [_with_range(_spread(row, rival)) for rival in rivals]
         for row in rows
     ]
     if report:

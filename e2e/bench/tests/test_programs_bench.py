@@ -50,7 +50,7 @@ def test_publishing_replaces_the_marked_section_and_nothing_else(root):
 
     page, original = (root / PAGE).read_text(), (ROOT / PAGE).read_text()
     assert MEAN in page
-    assert "| get | 1 | 800 | 400 | 1,600 | 4.0 | 0.5 |" in page
+    assert "| get | 1 | 800 | 400 | 1,600 | 4.0 (1.0 to 4.0) | 0.5 |" in page
     for side_row in ("| get-leader | 1 | 900 | 1,000 | 0.9 |", "| lock | 70 | 70 | 70 | 300 | 300 | 300 |"):
         assert side_row in programs_page.section(_report())
         assert side_row not in page
