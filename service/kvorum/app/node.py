@@ -537,7 +537,7 @@ class Node:
 
     def _end_if_store_stays_stopped(self) -> None:
         now = self._loop.time()
-        if self.consensus.applier.has_space or not self.space.ample:
+        if self.consensus.applier.has_space or not self.space.ample or self.space.lacks_inodes():
             self._store_stuck_since = None
         elif self._store_stuck_since is None:
             self._store_stuck_since = now

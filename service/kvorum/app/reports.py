@@ -117,6 +117,11 @@ def _metrics_show_names(node: Parts) -> bool:
     return names == "always" or (names == "open" and not node.server.edge.access.closed)
 
 
+def _inodes(node: Parts) -> dict[str, bool]:
+    is_cause = not node.consensus.standing.has_space and node.space.lacks_inodes()
+    return {"lacks_inodes": True} if is_cause else {}
+
+
 def status(node: Parts) -> dict[str, object]:
     """What `GET /status` answers: what `kvorum status` shows, for this node."""
     warning = ALGORITHMS[node.settings.consensus.algorithm].warning
@@ -129,6 +134,7 @@ def status(node: Parts) -> dict[str, object]:
         "algorithm": node.settings.consensus.algorithm,
         "engine": node.directory.engine,
         "read_consistency": node.settings.reads.consistency_level,
+        **_inodes(node),
         **({"warning": warning} if warning else {}),
         "incarnation": f"{node.directory.incarnation:016x}",
         "role": report.role,

@@ -77,12 +77,9 @@ class _Waiting:
     async def start(self) -> None:
         """Log the reason and open the HTTP port."""
         self.space.look()
-        log.error(
-            "disk full: this node starts by itself once there is space",
-            node_id=self._settings.node_id,
-            free_bytes=self.space.free_bytes,
-            reason=self.reason,
-        )
+        cause = "no inodes left" if self.space.lacks_inodes() else "disk full"
+        text = f"{cause}: this node starts by itself once there is space"
+        log.error(text, node_id=self._settings.node_id, free_bytes=self.space.free_bytes, reason=self.reason)
         if self._settings.http_port is None:
             return
         from kvorum.observe.http import ObserveServer  # noqa: PLC0415  # a node without HTTP must not pay for it
@@ -110,6 +107,7 @@ class _Waiting:
             "state": "waiting for disk space",
             "reason": self.reason,
             "free_bytes": self.space.free_bytes,
+            **({"lacks_inodes": True} if self.space.lacks_inodes() else {}),
             "checks": {"disk_space": False},
         }
 

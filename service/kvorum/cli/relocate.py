@@ -49,11 +49,12 @@ def relocate_members(
 
     The nodes keep their ids and all data. The cluster gets a new id, so a node that was not relocated cannot join.
     """
-    from kvorum.app.offline.relocate import relocate
+    from kvorum.app.offline.relocate import refuse_mount_points, relocate
 
     done = []
     try:
         here = _nodes_here(config, node_id, db_path)
+        refuse_mount_points(here)
         for settings in here:
             cluster_id, changed = relocate(settings, (lambda _: None) if force else partial(_must_be_stopped, target))
             path, node_id = str(settings.data_directory), settings.node_id

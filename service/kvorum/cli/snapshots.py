@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import socket
 import sys
 import tempfile
@@ -300,6 +299,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
     from kvorum.app.room_settings import first_configuration
     from kvorum.restore.new_cluster import restore as fill
     from kvorum.storage.layout import RESTORING
+    from kvorum.storage.places import remove_data_directory
 
     try:
         with reading("restoring", backup) as (chunks, tail):
@@ -319,7 +319,8 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
     except StartupError:
         raise  # it says what to do, and the draft may be that of another restore
     except BaseException:
-        shutil.rmtree(settings.data_directory / RESTORING, ignore_errors=True)
+        with suppress(OSError):
+            remove_data_directory(settings.data_directory / RESTORING)
         raise
     if remark := backup.note_restored(manifest.index, first_configuration(settings)):
         note(remark)
@@ -341,9 +342,9 @@ def _settings(config: Path | None, flags: Flags) -> Settings:
 
 
 def _must_be_free(directory: Path) -> None:
-    if directory.exists() and (
-        not directory.is_dir() or {entry.name for entry in directory.iterdir()} - {"lost+found"}
-    ):
+    from kvorum.storage.places import contents
+
+    if directory.exists() and (not directory.is_dir() or contents(directory)):
         fail(
             f"{directory} is not an empty directory; a snapshot is restored only into an empty one: move it aside, or "
             "name another with --db-path",

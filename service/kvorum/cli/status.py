@@ -143,7 +143,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     for line in limit_lines(nodes, leader, pages):
         console().print(line, style="yellow", markup=False, soft_wrap=True)
     for line in (
-        *_sick_lines(nodes),
+        *_sick_lines(nodes, pages),
         *damage_lines(pages),
         *rebuild_lines(pages),
         *difference_lines(pages),
@@ -165,13 +165,15 @@ def _as_member(node: Node, nodes: Sequence[Node]) -> Member | None:
     return next((member for member in (view.members if view else ()) if member.node_id == node.node_id), None)
 
 
-def _sick_lines(nodes: Sequence[Node]) -> Iterator[str]:
+def _sick_lines(nodes: Sequence[Node], pages: Pages) -> Iterator[str]:
     """Nodes go by their own addresses here, because the address that was asked may stand for all of them."""
+    without_inodes = {page["node_id"] for page in pages.values() if page.get("lacks_inodes")}
     for node in {node.node_id: node for node in nodes}.values():
         member = _as_member(node, nodes)
         if member is not None and member.sickness:
             name = f"node {member.node_id} at {member.kv_endpoint}"
-            text = describe_sickness(name, member.sickness, aside=member.aside)
+            lacks_inodes = member.node_id in without_inodes
+            text = describe_sickness(name, member.sickness, aside=member.aside, lacks_inodes=lacks_inodes)
             yield text if isinstance(node.answer, NodeStatus) else f"{text} Its peers say so."
 
 

@@ -56,7 +56,6 @@ SPARED_S: Final = 5.0
 _WHY: Final = {
     **CAUSES,
     Sickness.DISK: "the disk of this node does not answer in time",
-    Sickness.FULL: "the disk of this node is full",
 }
 
 
@@ -324,11 +323,17 @@ class Health:
             return
         waits = {"own": self._meter.figures(now)} | {str(peer): told.waits for peer, told in self._peers(now).items()}
         waits_ms = {who: round(1000 * each.get(verdict.sickness, 0)) for who, each in waits.items()}
-        text = f"this node is sick: {_WHY[verdict.sickness]}"
+        text = f"this node is sick: {self._why(verdict.sickness)}"
         logger.warning(text, sickness=verdict.sickness, aside=verdict.aside, waits_ms=waits_ms)
 
+    def _why(self, sickness: str) -> str:
+        if sickness != Sickness.FULL:
+            return _WHY[sickness]
+        state, _ = self._standing.shortage()
+        return f"the disk of this node {state}"
+
     def _refusal(self) -> Refusal:
-        text = f"this node has stepped aside: {_WHY[self._standing.verdict.sickness or '']}; use another node"
+        text = f"this node has stepped aside: {self._why(self._standing.verdict.sickness or '')}; use another node"
         leader = self._other_leader(self._clock())
         member = None if leader is None else self._standing.members.member(leader)
         return Refusal(ErrorCode.UNAVAILABLE, text, *((member.node_id, member.client_endpoint) if member else ()))

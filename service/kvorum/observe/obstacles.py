@@ -17,7 +17,9 @@ def reasons(endpoint: str, page: Mapping[str, Any]) -> list[str]:
     """Why the node at this endpoint takes no part in its cluster; empty if it does."""
     found = [f"{endpoint}: {page['advice']}"] if page.get("advice") else []
     found += [f"{endpoint} waits for {page['waits_for']}"] if page.get("waits_for") else []
-    if is_full(page):
+    if page.get("lacks_inodes"):
+        found.append(f"{endpoint}: its disk has no inodes left (see df -i); it goes on by itself when some are free")
+    elif is_full(page):
         found.append(f"{endpoint}: its disk is full; it goes on by itself when there is space")
     if page.get("called_from_cluster"):
         other = page["called_from_cluster"]

@@ -22,9 +22,11 @@ CAUSES: Final = {
 }
 
 
-def describe_sickness(node: str, sickness: str, *, aside: bool) -> str:
+def describe_sickness(node: str, sickness: str, *, aside: bool, lacks_inodes: bool = False) -> str:
     """Two sentences: what ``node`` suffers from, and whether it has stepped aside."""
     cause = CAUSES.get(sickness, "the cause is one that only a later release knows")
+    if sickness == Sickness.FULL and lacks_inodes:
+        cause = "its disk has no inodes left"
     effect = "It has stepped aside, and the other nodes do its work" if aside else "It has not stepped aside"
     return f"{node} is sick ({sickness}): {cause}. {effect}."
 

@@ -12,7 +12,7 @@ import asyncio
 import secrets
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.backup.lineage import Restored
 from kvorum.config.moment import show_time
@@ -40,9 +40,10 @@ from kvorum.statemachine.rows.layout import (
     unpack_state,
 )
 from kvorum.statemachine.upkeep.transfer import Import
+from kvorum.storage import places
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
-from kvorum.storage.layout import IDENTITY, RESTORING
+from kvorum.storage.layout import FIRST_STORE, IDENTITY, LOG, RESTORING
 from kvorum.storage.ownership import make_directories, sync_directory
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
@@ -57,8 +58,6 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.ports import StorageEngine
     from kvorum.statemachine.upkeep.transfer import StreamCheck
-
-_OWN: Final = frozenset({"lost+found"})
 
 
 def restore(
@@ -107,6 +106,7 @@ def restore(
     _must_be_empty(path)
     draft = path / RESTORING
     try:
+        _link_prepared(draft, path)
         directory = DataDirectory.open(draft)
         directory.use_algorithm(algorithm)
         directory.use_engine(engine)
@@ -124,14 +124,24 @@ def restore(
 
 
 def _must_be_empty(path: Path) -> None:
+    places.refuse_dangling(path, *path.parents)
+    places.check(path / LOG, path / FIRST_STORE)
     make_directories(path)
-    found = sorted({entry.name for entry in path.iterdir()} - _OWN) if path.is_dir() else [path.name]
+    found = sorted(places.contents(path)) if path.is_dir() else [path.name]
     if found:
         msg = (
             f"{path} is not an empty directory (it holds {', '.join(found[:3])}{' ...' if len(found) > 3 else ''}); "
             "a snapshot is restored only into an empty one: move it aside, or set another [database] base_path"
         )
         raise StartupError(msg)
+
+
+def _link_prepared(draft: Path, path: Path) -> None:
+    """Let the draft write to the disks that the operator has prepared for log and store."""
+    for name in (LOG, FIRST_STORE):
+        if (path / name).exists():
+            make_directories(draft)
+            (draft / name).symlink_to(f"../{name}")
 
 
 def _fill(
@@ -146,7 +156,7 @@ def _fill(
     keep_expired: bool,
     closed: bool,
 ) -> Manifest:
-    store = directory.new_store_path()
+    store = directory.state_path if directory.state_path.is_symlink() else directory.new_store_path()
     engine = open_engine(directory.engine, directory.store_route(store), COMMAND_TUNING)
     try:
         check = Import(engine).take_all(chunks)
@@ -284,6 +294,9 @@ def _move_up(draft: Path, path: Path) -> None:
     """Move the files to their place. The identity file comes last: with it the directory counts as complete."""
     for entry in sorted(draft.iterdir(), key=lambda entry: entry.name == IDENTITY):
         sync_directory(path)
-        entry.rename(path / entry.name)
+        if entry.is_symlink():
+            entry.unlink()  # its files are in their place already
+        else:
+            entry.rename(path / entry.name)
     draft.rmdir()
     sync_directory(path)

@@ -146,9 +146,8 @@ class RoutingManager:
     def _read_on_full_disk(self, pending: PendingRead) -> bool:
         if self._timekeeper.shows_nothing_overdue(getattr(pending, "keys_read", None)):
             return True
-        text = (
-            "the disk is full, so keys whose time is over cannot be deleted, and this read might show one; free space"
-        )
+        state, remedy = self._standing.shortage()
+        text = f"the disk {state}, so keys whose time is over cannot be deleted, and this read might show one; {remedy}"
         pending.refused(Refusal(ErrorCode.UNAVAILABLE, text))
         return False
 

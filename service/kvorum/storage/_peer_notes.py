@@ -85,5 +85,28 @@ class PeerNotesFile:
         return self._directory.pin.route(self._file)
 
 
+def carry_notes_over(directory: DataDirectory, cluster_id: bytes, kept: bytes) -> None:
+    """
+    Give the notes the id that a relocation is about to give their directory. All entries stay, so the notes stay true.
+
+    Args:
+        directory: That of a stopped node.
+        cluster_id: The new id.
+        kept: How every id of this cluster begins. An interrupted relocation may have left any of them in the file.
+
+    Raises:
+        OSError: The file cannot be written.
+    """
+    file = directory.pin.route(directory.path / PEER_NOTES)
+    try:
+        document = json.loads(file.read_bytes())
+        noted_id = bytes.fromhex(document["cluster_id"])
+    except (OSError, ValueError, TypeError, KeyError):
+        return  # a start warns if the file is damaged
+    if noted_id.startswith(kept):
+        document["cluster_id"] = cluster_id.hex()
+        write_atomically(file, json.dumps(document).encode() + b"\n")
+
+
 def _checksum(notes: Sequence[PeerNote]) -> int:
     return zlib.crc32(json.dumps(notes).encode())

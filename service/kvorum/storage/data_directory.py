@@ -12,15 +12,16 @@ import fcntl
 import json
 import os
 import secrets
-import shutil
 import zlib
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
-from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
+from kvorum.core.errors import REBUILD, KvorumError, LocalError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
+from kvorum.storage import log_swap, places
+from kvorum.storage.directory_errors import explain, failure, refusal
 from kvorum.storage.kernel_lock import kernel_lock
 from kvorum.storage.layout import (
     DRAFT_SUFFIX,
@@ -28,15 +29,13 @@ from kvorum.storage.layout import (
     IDENTITY,
     LOCK,
     LOG,
-    LOG_BEFORE,
-    LOG_DRAFT,
     RESTORING,
     STORE_NAME,
     STORE_POINTER,
     owner_of,
     write_atomically,
 )
-from kvorum.storage.ownership import denied, hand_over, make_directories, sync_directory
+from kvorum.storage.ownership import hand_over, make_directories, sync_directory
 from kvorum.storage.pin import Pin, explained
 from kvorum.storage.visit import Visit
 
@@ -51,8 +50,8 @@ CLUSTER_ID_BYTES: Final = 16
 _JOINING: Final = "joining"
 _REMOVED: Final = "removed"
 _DOUBTED: Final = "doubted"
-_HALF_MADE: Final = frozenset({IDENTITY + DRAFT_SUFFIX, LOCK, "lost+found"})
-"""Files that an interrupted creation, or mkfs, may have left in an otherwise empty directory."""
+_HALF_MADE: Final = frozenset({IDENTITY + DRAFT_SUFFIX, LOCK})
+"""Files that an interrupted creation may have left in an otherwise empty directory."""
 
 
 class DirectoryInUseError(StartupError):
@@ -128,11 +127,11 @@ class DataDirectory:
         try:
             return cls._open(path)
         except OSError as error:
-            kind = OutOfSpaceError if _is_full(error) else StartupError
-            raise kind(_explain(path, error)) from error
+            raise refusal(path, error) from error
 
     @classmethod
     def _open(cls, path: Path) -> DataDirectory:
+        places.refuse_dangling(path, *path.parents)
         make_directories(path)
         if not path.is_dir():
             msg = f"data directory {path} is not a directory; set [database] base_path to one"
@@ -143,8 +142,7 @@ class DataDirectory:
             try:
                 directory = cls._take(pin)
             except OSError as error:
-                kind = OutOfSpaceError if _is_full(error) else StartupError
-                raise kind(_explain(path, error)) from error
+                raise refusal(path, error) from error
             except StartupError as error:
                 error.args = (explained(str(error)),)
                 raise
@@ -166,7 +164,8 @@ class DataDirectory:
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(pin, lock, *_read_identity(path))
             undo.callback(directory.visit.end)
-            _put_log_back(path)
+            log_swap.recover(path)
+            places.check(path / LOG, pin.route(directory.state_path))
             for part in (directory.log_path, directory.state_path):
                 if pin.route(part).exists():
                     pin.add(part)
@@ -188,7 +187,7 @@ class DataDirectory:
             StartupError: The disk refuses.
         """
         try:
-            _settle_log(self._here)
+            log_swap.settle(self._here)
             for part in (self.log_path, self.state_path):
                 if not self.pin.route(part).exists():
                     self.pin.add(part)
@@ -196,8 +195,7 @@ class DataDirectory:
             # Delete the incomplete store of an interrupted install, or the old one of a finished install.
             self.remove_other_stores()
         except OSError as error:
-            kind = OutOfSpaceError if _is_full(error) else StartupError
-            raise kind(_explain(self.path, error)) from error
+            raise refusal(self.path, error) from error
 
     def missing_store_file(self) -> Path:
         """Which file to ask for if `state_path` holds no store."""
@@ -234,10 +232,11 @@ class DataDirectory:
         try:
             return DataDirectory._look(path)
         except OSError as error:
-            raise StartupError(_explain(path, error)) from error
+            raise StartupError(explain(path, error)) from error
 
     @staticmethod
     def _look(path: Path) -> Identity | None:
+        places.refuse_dangling(path, *path.parents)
         there = path
         while not there.exists() and there != there.parent:
             there = there.parent
@@ -249,6 +248,7 @@ class DataDirectory:
             raise OSError(errno.EROFS if is_read_only else errno.EACCES, f"{there} is not writable")
         if DataDirectory.is_at(path):
             incarnation, cluster_id, marks, algorithm = _read_identity(path)
+            places.check(path / LOG, path / _read_store(path)[0])
             return Identity(incarnation, _REMOVED in marks, None if cluster_id is None else algorithm)
         if path.exists():
             _refuse_foreign(path)
@@ -266,10 +266,13 @@ class DataDirectory:
         Raises:
             StorageFailedError: The new directory cannot be made, or this process has the store open already.
         """
+        path = path or self.state_path
         try:
-            route = self.pin.add(path := path or self.state_path)
+            if path != self.state_path and not self.pin.route(path).exists():
+                places.make_successor(self._here / path.name, self._here / self._store)
+            route = self.pin.add(path)
         except OSError as error:
-            raise _failure(self.path, error) from error
+            raise failure(self.path, error) from error
         # Safety: within one process, RocksDB's lock goes by the path, and each route is another path.
         if self.pin.is_shared(path):
             msg = f"the store in {path} is open already; if another process uses it, or this one, stop that first"
@@ -298,7 +301,7 @@ class DataDirectory:
             sync_directory(self.pin.route(path))
             _write_store(self._here, path.name, installed, self.engine)
         except OSError as error:
-            raise _failure(self.path, error) from error
+            raise failure(self.path, error) from error
         self._store = path.name
         self.installed = installed
 
@@ -319,7 +322,11 @@ class DataDirectory:
         """Delete all store directories except the current one."""
         for entry in list(self._here.iterdir()):
             if entry.name != self._store and STORE_NAME.fullmatch(entry.name):
-                shutil.rmtree(self.pin.release(self.path / entry.name))
+                self.remove_store(self.path / entry.name)
+
+    def remove_store(self, path: Path) -> None:
+        """Delete a store that is not the current one; raises OSError if the disk refuses."""
+        places.remove(self.pin.release(path), self.pin.route(self.path) / self._store)
 
     @property
     def cluster_id(self) -> bytes | None:
@@ -355,21 +362,17 @@ class DataDirectory:
             StorageFailedError: The disk refuses.
         """
         here = self._here
-        draft = here / LOG_DRAFT
         try:
             try:
-                _settle_log(here)
-                draft.mkdir()
-                write(draft)
+                write(log_swap.begin(here))
                 self._keep(cluster_id, self._marks)
-                for old, new in ((self.pin.release(self.log_path), here / LOG_BEFORE), (draft, here / LOG)):
-                    old.rename(new)
-                    sync_directory(here)
+                self.pin.release(self.log_path)
+                log_swap.commit(here)
             finally:
-                _settle_log(here)
+                log_swap.settle(here)
                 self.pin.add(self.log_path)
         except OSError as error:
-            raise _failure(self.path, error) from error
+            raise failure(self.path, error) from error
 
     def use_algorithm(self, algorithm: str) -> None:
         """
@@ -387,22 +390,23 @@ class DataDirectory:
         Delete log and store of a directory that belongs to no cluster, left by an interrupted start.
 
         Raises:
+            OutOfSpaceError: The disk is full.
             StartupError: The disk refuses.
         """
         assert self._cluster_id is None
         try:
             for path in (self.log_path, self.state_path):
-                shutil.rmtree(self.pin.release(path))
+                places.empty(self.pin.release(path))
                 self.pin.add(path)
             sync_directory(self._here)
         except OSError as error:
-            raise StartupError(_explain(self.path, error)) from error
+            raise refusal(self.path, error) from error
 
     def _keep(self, cluster_id: bytes | None, marks: frozenset[str]) -> None:
         try:
             _write_identity(self._here, self.incarnation, cluster_id, marks, self._algorithm)
         except OSError as error:
-            raise _failure(self.path, error) from error
+            raise failure(self.path, error) from error
         self._cluster_id = cluster_id
         self._marks = marks
 
@@ -454,7 +458,7 @@ class DataDirectory:
         """
         Move this directory away, to make room for a new one. The object must not be used afterwards.
 
-        Only one directory is kept; an older one is deleted.
+        Only one directory is kept; an older one is deleted. The new directory will use the same disks.
 
         Raises:
             StartupError: The disk refuses.
@@ -462,21 +466,21 @@ class DataDirectory:
         aside = self.aside
         try:
             self.pin.check()
-            if aside.exists():
-                shutil.rmtree(aside)
+            self.remove_aside()
             self.path.rename(aside)
+            places.prepare_like(self.path, aside, self._store)
             sync_directory(aside.parent)
         except OSError as error:
-            raise StartupError(_explain(self.path, error)) from error
+            raise StartupError(explain(self.path, error)) from error
         finally:
             self.close()
         return aside
 
     def remove_aside(self) -> bool:
         """Delete the directory that `set_aside` has kept; returns whether there was one."""
-        if not self.aside.exists():
+        if not os.path.lexists(self.aside):
             return False
-        shutil.rmtree(self.aside)
+        places.remove_data_directory(self.aside, self.log_path, self.state_path)
         return True
 
     @staticmethod
@@ -526,41 +530,6 @@ def check_engine(path: Path, wanted: str) -> None:
     raise StartupError(explained(msg))
 
 
-def _put_log_back(path: Path) -> None:
-    """If `DataDirectory.replace_log` ended between its renames, the old log counts."""
-    if (path / LOG_BEFORE).exists() and not (path / LOG).exists():
-        (path / LOG_BEFORE).rename(path / LOG)
-        sync_directory(path)
-
-
-def _settle_log(path: Path) -> None:
-    """Delete what `DataDirectory.replace_log` has left."""
-    _put_log_back(path)
-    for name in (LOG_BEFORE, LOG_DRAFT):
-        if (path / name).exists():
-            shutil.rmtree(path / name)
-
-
-def _is_full(error: OSError) -> bool:
-    return error.errno in {errno.ENOSPC, errno.EDQUOT}
-
-
-def _failure(path: Path, error: OSError) -> StorageFailedError:
-    return (OutOfSpaceError if _is_full(error) else StorageFailedError)(_explain(path, error))
-
-
-def _explain(path: Path, error: OSError) -> str:
-    if _is_full(error):
-        text = f"{path}: the disk is full ({error}); free space or enlarge the volume"
-    elif isinstance(error, PermissionError):
-        text = denied(path, error)
-    elif error.errno == errno.EROFS:
-        text = f"{path} cannot be written by user {os.getuid()} ({error}); mount it writable"
-    else:
-        text = f"{path} cannot be used: {error}"
-    return explained(f"data directory {text}")
-
-
 def _refuse_foreign(path: Path) -> None:
     # The identity file distinguishes a restore from an unrelated directory of the same name.
     if DataDirectory.is_at(path / RESTORING):
@@ -569,7 +538,9 @@ def _refuse_foreign(path: Path) -> None:
             "empty the directory and restore the snapshot again"
         )
         raise StartupError(msg)
-    foreign = sorted({entry.name for entry in path.iterdir()} - _HALF_MADE)
+    places.refuse_dangling(path / IDENTITY)
+    places.check(path / LOG, path / FIRST_STORE)
+    foreign = sorted(places.contents(path) - _HALF_MADE)
     if foreign:
         msg = (
             f"data directory {path} is not empty and was not made by kvorum (no {IDENTITY}; it holds "
@@ -690,6 +661,7 @@ def _write_store(path: Path, name: str, installed: Manifest | None, engine: str)
 
 def _read_store(path: Path) -> tuple[str, Manifest | None, str]:
     file = path / STORE_POINTER
+    places.refuse_dangling(file)
     if not file.exists():
         return FIRST_STORE, None, DEFAULT_ENGINE
     try:

@@ -41,6 +41,9 @@ LOG: Final = "log"
 LOG_DRAFT: Final = LOG + DRAFT_SUFFIX
 LOG_BEFORE: Final = "log.old"
 """The consensus log, and the two logs that exist while a relocation replaces it."""
+LOG_NAMES: Final = (LOG, LOG_DRAFT, LOG_BEFORE)
+LINKED_LOG_DRAFT: Final = "kvorum-log.new"
+"""If the log is a link, `LOG_DRAFT` is a link to this directory inside the log."""
 
 FIRST_STORE: Final = "state"
 STORE_NAME: Final = re.compile(r"state(?:\.([1-9][0-9]*))?")
@@ -50,6 +53,24 @@ STORE_NAME: Final = re.compile(r"state(?:\.([1-9][0-9]*))?")
 DAMAGE_MARK: Final = "DAMAGED"
 COMPACTION_DUE: Final = "compaction-due"
 COMPACTION_DONE: Final = "compaction-done"
+
+_ROCKSDB_FILES: Final = (
+    r"CURRENT|IDENTITY|LOCK|LOG(\.old\.\d+)?",
+    r"(MANIFEST|OPTIONS)-\d{6,}(\.dbtmp)?",
+    r"\d{6,15}\.(sst|blob|log|dbtmp)(\.trash)?",  # a segment of the log has 16 digits
+    r"rocksdict-config\.json",
+)
+
+
+def _with_drafts(*names: str) -> list[str]:
+    return [re.escape(name + suffix) for name in names for suffix in ("", DRAFT_SUFFIX)]
+
+
+STORE_FILE: Final = "|".join([*_ROCKSDB_FILES, *_with_drafts(DAMAGE_MARK, COMPACTION_DUE, COMPACTION_DONE)])
+NODE_FILE: Final = "|".join(
+    _with_drafts(LOCK, IDENTITY, STORE_POINTER, PEER_NOTES, SCAN, LAST_REBUILD, SERVICE_ACCOUNT_KEYS, SOCKET)
+)
+"""Patterns for the files of a store and of a data directory. Behind a link, no other file is deleted."""
 
 
 def owner_of(path: Path) -> os.stat_result:

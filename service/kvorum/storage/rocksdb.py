@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics, View
 from kvorum.storage.faults import rocksdb_failure
+from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.ownership import denied
 from kvorum.storage.pin import explained
 
@@ -192,7 +193,8 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
     except Exception as error:
         msg = f"cannot open the RocksDB directory {path}: {error}; "
         if _is_full(str(error)):
-            raise OutOfSpaceError(explained(msg + "free space or enlarge the volume")) from error
+            msg += NO_INODES if lacks_inodes(path) else "free space or enlarge the volume"
+            raise OutOfSpaceError(explained(msg)) from error
         if "Permission denied" in str(error):
             msg = denied(path, error)
         elif "Too many open files" in str(error):
@@ -230,6 +232,8 @@ def meaning(text: str, path: Path) -> KvorumError:
     if "No such file or directory" in text:
         return StorageFailedError(explained(f"a file in {path} was deleted or moved while the node ran: {text}"))
     message = f"RocksDB in {path} failed: {text}"
+    if _is_full(text) and lacks_inodes(path):
+        message += f"; {NO_INODES}"
     return OutOfSpaceError(explained(message)) if _is_full(text) else rocksdb_failure(text, message)
 
 

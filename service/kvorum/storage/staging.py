@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
-import shutil
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
@@ -59,8 +58,13 @@ class StagedStores:
         """Create an empty store in a new directory."""
         await self.abandon()
         self._path = await asyncio.to_thread(self._directory.new_store_path)
-        route = await asyncio.to_thread(self._directory.store_route, self._path)
-        self._staged = await asyncio.to_thread(self._open_engine, route)
+        try:
+            route = await asyncio.to_thread(self._directory.store_route, self._path)
+            self._staged = await asyncio.to_thread(self._open_engine, route)
+        except StorageFailedError:
+            await self._delete(self._path)  # or each attempt on a full disk would leave a directory
+            self._path = None
+            raise
         return self._staged
 
     async def seal(self) -> None:
@@ -96,7 +100,11 @@ class StagedStores:
         # Safety: RocksDB opens a table only when a view reaches it. A backup would break off, or miss rows.
         while old.views:  # noqa: ASYNC110 - rare
             await asyncio.sleep(READERS_POLL_S)
-        await asyncio.to_thread(shutil.rmtree, self._directory.pin.release(path), ignore_errors=True)
+        await self._delete(path)
+
+    async def _delete(self, path: Path) -> None:
+        with contextlib.suppress(OSError):  # the next start tries again
+            await asyncio.to_thread(self._directory.remove_store, path)
 
     async def abandon(self) -> None:
         """Close and delete the new store."""
@@ -106,7 +114,7 @@ class StagedStores:
             # On a full disk closing may fail, because RocksDB flushes first; that data is not needed.
             with contextlib.suppress(StorageFailedError):
                 await asyncio.to_thread(staged.close)
-            await asyncio.to_thread(shutil.rmtree, self._directory.pin.release(self._path), ignore_errors=True)
+            await self._delete(self._path)
             self._path = None
 
     def close(self) -> None:

@@ -5,13 +5,16 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
+import shutil
 from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
 
+import kvorum
+from kvorum.observe.obstacles import reasons
 from tests.support.harness import Cluster, Writers
-from tests.support.volumes import fill, small_volume
+from tests.support.volumes import fill, small_volume, use_up_inodes
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
 
@@ -21,6 +24,10 @@ if TYPE_CHECKING:
     from tests.support.harness import Node
 
 VALUE = b"v" * 200_000
+
+VOLUME_BYTES = 256 << 20
+INODES = 200
+"""Of a volume that runs out of inodes, and never of bytes."""
 
 LOG_MEETS_IT = "[wal]\nsegment_bytes = 1048576\n"
 """Small segments: without a reserve the next segment of the log is what meets the end of the disk."""
@@ -117,6 +124,49 @@ async def still_looks(full: Node) -> None:
     assert reply.code == "STALE" or reply.value == VALUE, f"{reply}"
     reply = await full.call(get(b"before00", "read_index"))
     assert (reply.code, "disk of this node is full" in str(reply)) == ("UNAVAILABLE", True), f"{reply}"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("settings", [LOG_MEETS_IT, STORE_MEETS_IT], ids=["log", "store"])
+async def test_node_names_the_inodes_and_returns_with_them(make_cluster, settings) -> None:
+    """First while it runs, then at a start."""
+    cluster = make_cluster(settings=settings, patient=False)
+    node = cluster.nodes[2]
+    with small_volume(cluster.data_directory(2), VOLUME_BYTES, cluster.end, INODES) as volume:
+        await cluster.serve()
+        filler = use_up_inodes(volume)
+        wanted = await write(cluster, node, b"meanwhile", 20)
+
+        await eventually(lambda: "no inodes left: this node votes" in node.last_words, "the log names the cause")
+        assert "no inodes left" in str(reasons("node", node.page()))
+        assert "no inodes left" in str(await node.call(get(b"key", "read_index")))
+        shutil.rmtree(filler)
+        await eventually(lambda: node.http("/readyz")[0] == 200, "the node is ready again")
+
+        await asyncio.to_thread(node.stop)
+        filler = use_up_inodes(volume)
+        node.start()
+        await eventually(lambda: "no inodes left: this node starts" in node.last_words, "the node waits")
+        shutil.rmtree(filler)
+        await eventually(node.accepts, "the node has started")
+        await cluster.holds(wanted)
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_file_database_names_the_inodes(tmp_path, exists) -> None:
+    """A new one fails at its directory, and an old one at its store."""
+    with small_volume(tmp_path / "volume", VOLUME_BYTES, inodes=INODES) as volume:
+        url = f"file:{volume}/data"
+        if exists:
+            kvorum.connect(url).close()
+        filler = use_up_inodes(volume)
+
+        with pytest.raises(kvorum.KvorumError, match="no inodes left"):
+            kvorum.connect(url)
+
+        shutil.rmtree(filler)
+        with kvorum.connect(url) as db:
+            db.set("key", 1)
 
 
 async def test_full_node_stops_when_it_is_told_to(small_disks: Callable[..., Cluster]) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import shutil
 
 import pytest
@@ -27,15 +26,8 @@ def cluster(release, make_cluster):
 
 
 def start(cluster, nodes) -> None:
-    """
-    The nodes move, because another test's node may listen at an old address.
-
-    That changes the cluster's id, and a node ignores the `peers.json` of another cluster. So the file gets the new id.
-    """
-    moved = json.loads(command("member", "relocate", "--config", str(cluster.config), "--force", "-o", "json"))
-    for file in cluster.folder.glob("data/node_*/peers.json"):
-        text = file.read_text()
-        file.write_text(text.replace(json.loads(text)["cluster_id"], moved["nodes"][0]["cluster_id"]))
+    """The nodes move, because another test's node may listen at an old address."""
+    command("member", "relocate", "--config", str(cluster.config), "--force")
     for node in nodes:
         node.start()
 

@@ -40,6 +40,7 @@ class VolumeWatch:
         self._log = log
         self._logger = logger
         consensus.proposals.look_at_space = self._look_at_headroom
+        consensus.standing.lacks_inodes = space.lacks_inodes
 
     def look(self) -> None:
         """Measure the volume, and pass on what follows."""

@@ -22,7 +22,11 @@ from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind
 from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Base
 from kvorum.restore._inspection import inspect_directory, inspect_log
+from kvorum.storage._peer_notes import carry_notes_over
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.free_space import NO_INODES, lacks_inodes
+from kvorum.storage.layout import LOG
+from kvorum.storage.places import is_mount_point
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -54,7 +58,8 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         check: Called with the members that move, at their old addresses, before anything changes.
 
     Raises:
-        StartupError: The directory is in use, is not this node's, or has a member that is not listed.
+        StartupError: The directory is in use, is not this node's, has a member that is not listed, or its log is a
+            mount point.
         StorageFailedError: It is damaged, or the disk refuses.
 
     Durable:
@@ -70,6 +75,12 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         ]
         if not moving:
             return Relocated(directory.cluster_id, changed=False)
+        if is_mount_point(directory.log_path):
+            msg = (
+                f"{directory.log_path} is a mount point, which cannot be replaced; nothing was changed. Mount the disk "
+                f"elsewhere, make {LOG} a symbolic link to it, and run the command again"
+            )
+            raise StartupError(msg)
         check(moving)
         _tidy_if_whole(directory)
         log = SegmentedLog.open(
@@ -85,8 +96,20 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
         kept = directory.cluster_id[:8]
         listed = first_configuration(settings).birth_id() if settings.pod is None else settings.pod.birth_id
         cluster_id = kept + hashlib.sha256(kept + listed).digest()[:8]
-        directory.replace_log(lambda path: _copy(log, path, settings), cluster_id)
+
+        def write(path: Path) -> None:
+            _copy(log, path, settings)
+            carry_notes_over(directory, cluster_id, kept)  # Safety: before a node can start with the new id
+
+        directory.replace_log(write, cluster_id)
         return Relocated(cluster_id, changed=True)
+
+
+def refuse_mount_points(nodes: Sequence[Settings]) -> None:
+    """Raise what `relocate` would for a mounted log, before the first of several nodes has changed."""
+    for settings in nodes:
+        if is_mount_point(settings.data_directory / LOG):
+            relocate(settings, lambda _: None)  # it either refuses, or has nothing to do
 
 
 def _tidy_if_whole(directory: DataDirectory) -> None:
@@ -144,12 +167,16 @@ def _copy(old: SegmentedLog, path: Path, settings: Settings) -> None:
     def fail(error: Exception) -> NoReturn:
         raise error
 
+    def fail_for_space(_: object) -> NoReturn:
+        cause = NO_INODES if lacks_inodes(path) else "the disk has no room for a copy of the log"
+        fail(OutOfSpaceError(f"{path}: {cause}"))
+
     def wait() -> None:
         reports.get()()  # each write is reported once: as durable, as failed, or by a full disk
 
     found, reports = old.recovered, SimpleQueue["Callable[[], None]"]()
     new = SegmentedLog.open(path, run_on_loop=reports.put, fail=fail, segment_bytes=settings.wal.segment_bytes)
-    new.start(lambda _: None, lambda _: fail(OutOfSpaceError(f"{path}: the disk has no room for a copy of the log")))
+    new.start(lambda _: None, fail_for_space)
     try:
         if at_base := [each for each in found.configurations if each[0] <= found.base_index]:
             index, members = at_base[-1]

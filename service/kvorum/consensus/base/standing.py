@@ -21,6 +21,8 @@ from kvorum.core.space import Fullness
 from kvorum.core.status import Sickness
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
     from kvorum.core.cluster import Configuration, Member
     from kvorum.core.ids import Index, NodeId, Term
@@ -82,6 +84,8 @@ class Standing:
         self.doubted = dependencies.doubted
         """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
         self.fullness = Fullness.ROOMY
+        self.lacks_inodes: Callable[[], bool] = lambda: False
+        """Asks the disk why this node has no space."""
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
         self.damage = dependencies.damage
@@ -161,6 +165,15 @@ class Standing:
         return self._silenced_by.isdisjoint(SPACE)
 
     @property
+    def log_is_full(self) -> bool:
+        """Whether the log waits for space, and so for no sync."""
+        return Silence.LOG_FULL in self._silenced_by
+
+    def shortage(self) -> tuple[str, str]:
+        """For messages of a node without space: the state of its disk, and what helps."""
+        return ("has no inodes left", "free inodes") if self.lacks_inodes() else ("is full", "free space")
+
+    @property
     def log_hangs(self) -> bool:
         """Whether the disk has not answered for so long that this node is silent."""
         return Silence.SYNC_HANGS in self._silenced_by
@@ -185,7 +198,7 @@ class Standing:
         machine = self.machine
         if self.has_peers or machine is None or self.has_space:
             return False
-        if self._silenced_by - SPACE - {Silence.SYNC_HANGS}:  # a log that waits for space also seems to hang
+        if self._silenced_by - SPACE - {Silence.SYNC_HANGS}:  # a read needs no sync
             return False
         return machine.role == Role.LEADER and machine.may_serve and self._state.applied_index >= machine.term_start
 
@@ -301,10 +314,12 @@ class Standing:
         hint = self.leader_hint()
         if self.log_hangs:
             why = "the disk of this node does not answer; use another node"
-        if not self.has_space and not self.has_peers:
-            return Refusal(ErrorCode.UNAVAILABLE, "the disk of this node is full; free space")
         if not self.has_space:
-            why = "the disk of this node is full; free space or use another node"
+            state, remedy = self.shortage()
+            why = f"the disk of this node {state}; {remedy}"
+            if not self.has_peers:
+                return Refusal(ErrorCode.UNAVAILABLE, why)
+            why += " or use another node"
         if hint is None:
             return Refusal(ErrorCode.UNAVAILABLE, f"{why}; no leader is known, retry after a pause")
         return Refusal(ErrorCode.UNAVAILABLE, f"{why}; retry after a pause", *hint)

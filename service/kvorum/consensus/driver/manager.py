@@ -340,11 +340,15 @@ class ConsensusManager:
             standing.end_silence(what)
         else:
             self._fall_silent(what)
+        if what == Silence.LOG_FULL and self._undurable_since is not None:
+            self._undurable_since = self._clock()  # the wait for space is no part of a sync
         if standing.has_space and not had_space:
             self._logger.info("disk has space again: taking part once more")
             self.catch_up()
         elif had_space and not standing.has_space:
-            self._logger.error("disk full: this node votes and appends nothing until there is space", met_by=what)
+            cause = "no inodes left" if standing.lacks_inodes() else "disk full"
+            text = f"{cause}: this node votes and appends nothing until there is space"
+            self._logger.error(text, met_by=what)
 
     def _fall_silent(self, reason: str) -> None:
         if self._standing.is_leader:
@@ -358,7 +362,7 @@ class ConsensusManager:
 
     def watch_log(self, now: float) -> None:
         """While a sync hangs, entries and messages pile up behind it: fall silent, as with a full disk."""
-        since = self._undurable_since
+        since = None if self._standing.log_is_full else self._undurable_since
         bound = HUNG_SYNC_TIMEOUTS * self._settings.timings.election_timeout_s
         if since is not None and now - since > bound and not self._standing.log_hangs:
             self._fall_silent(Silence.SYNC_HANGS)

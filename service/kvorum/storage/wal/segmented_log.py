@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from kvorum.core.entries import EntryKind, HardState
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
 from kvorum.observe.histogram import LatencyHistogram
+from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.ownership import denied
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_record, hard_state_record
 from kvorum.storage.wal.recovery import list_segments, recover
@@ -183,7 +184,8 @@ class SegmentedLog:
                     installed=installed,
                 )
             if error.errno in _FULL:
-                msg += f"; it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
+                no_bytes = f"it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
+                msg += f"; {NO_INODES if lacks_inodes(directory) else no_bytes}"
                 raise OutOfSpaceError(msg) from error
             msg = denied(directory, error) if isinstance(error, PermissionError) else f"{msg}; check the disk"
             raise StorageFailedError(msg) from error

@@ -2,19 +2,25 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
+import subprocess
 from contextlib import closing
 from pathlib import Path
 
 import pytest
+from structlog.testing import CapturingLogger
 
 from kvorum.app.offline.relocate import relocate
 from kvorum.config.load import Flags, load_settings
+from kvorum.core._peer_note import PeerNote
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import EntryKind, HardState
 from kvorum.core.errors import StartupError
+from kvorum.storage._peer_notes import PeerNotesFile
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from tests.support.volumes import small_volume
 from tests.unit.storage.log_under_test import LogUnderTest, entry
 
 CLUSTER = bytes(range(16))
@@ -102,3 +108,45 @@ def test_relocation_interrupted_at_any_rename_is_finished_by_another_run(path, t
     for image in images:
         move(image)
         assert state(image) == state(path)
+
+
+def test_relocation_keeps_the_notes_on_peers(path) -> None:
+    """Without them, a reverted volume could go unnoticed."""
+    notes = (PeerNote(0, 5, 1, 6, is_older_copy=False),)
+    with closing(DataDirectory.open(path)) as directory:
+        file = PeerNotesFile(directory, CapturingLogger())
+        file.write(notes)
+        asyncio.run(file.close())
+
+    move(path)
+
+    with closing(DataDirectory.open(path)) as directory:
+        assert PeerNotesFile(directory, CapturingLogger()).read() == notes
+
+
+def test_linked_log_is_relocated_on_its_disk(path, tmp_path) -> None:
+    """The link leads to the root of another file system."""
+    _, _, kept = state(path)
+    with small_volume(tmp_path / "fast", 64 << 20) as disk:
+        shutil.copytree(path / "log", disk, dirs_exist_ok=True)
+        shutil.rmtree(path / "log")
+        (path / "log").symlink_to(disk)
+
+        cluster_id, _ = move(path)
+
+        assert state(path) == (cluster_id, ["x:7090", "y:7090"], kept)
+        assert (path / "log").readlink() == disk
+
+
+def test_mounted_log_is_refused_before_anything_changes(path, tmp_path) -> None:
+    """A bind mount has the device of the directory above it."""
+    with small_volume(tmp_path / "volume", 64 << 20) as volume:
+        path = shutil.copytree(path, volume / "data")
+        subprocess.run(["mount", "--bind", path / "log", path / "log"], check=True)
+        before = {file: file.read_bytes() for file in path.rglob("*.*")}
+
+        with pytest.raises(StartupError, match="log is a mount point"):
+            move(path)
+
+        assert {file: file.read_bytes() for file in path.rglob("*.*")} == before
+        assert move(path, "ab") == (CLUSTER, False)

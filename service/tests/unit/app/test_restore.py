@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from contextlib import closing
 from typing import TYPE_CHECKING
 
 import pytest
@@ -19,6 +20,7 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.rows.layout import STATE_KEY, pack_state
 from kvorum.statemachine.upkeep.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.places import remove_data_directory
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum.storage.wal.recovery import recover
 from kvorum_sim.memory_engine import MemoryEngine
@@ -137,3 +139,21 @@ def test_restore_gives_new_directories_to_the_owner_of_their_parent(tmp_path: Pa
     restore(snapshot(1), tmp_path / "data" / "node_0", NEW, 1)
 
     assert handed[:2] == [tmp_path / "data", tmp_path / "data" / "node_0"]
+
+
+def test_restore_fills_the_disks_behind_prepared_links(tmp_path: Path) -> None:
+    """What a failed attempt has written there goes away with its draft."""
+    (path := tmp_path / "data").mkdir()
+    for name in ("log", "state"):
+        (tmp_path / name / "lost+found").mkdir(parents=True)
+        (path / name).symlink_to(f"../{name}")
+    with pytest.raises(RemoteError):
+        restore(snapshot(5)[:-1], path, NEW, 0)
+    remove_data_directory(path / "restoring")
+
+    manifest = restore(snapshot(5), path, NEW, 0)
+
+    assert recover(tmp_path / "log").state.base_index == manifest.index
+    with closing(DataDirectory.open(path)) as directory, closing(RocksdictEngine.open(tmp_path / "state")) as engine:
+        assert directory.state_path.samefile(tmp_path / "state")
+        assert KvStoreExecutor(engine).get(b"", b"key4") == bytes(400)

@@ -260,3 +260,27 @@ def test_open_seat_is_not_healthy_by_what_the_directory_before_it_said():
 
     assert seen(7) == ("healthy", 0.0)
     assert seen(0) == ("unknown", None)
+
+
+def test_log_that_waits_for_space_does_not_hang():
+    """The time of its sync counts from the moment at which there is space."""
+    loop = SlowLoop(0.02)
+    log = open_log(loop, kind=HangingLog)
+    log.kept = []
+    subject = build(loop, log)
+    start(subject)
+    while not subject.standing.may_serve:
+        loop.turn()
+    log.hangs = True
+    subject.proposals.propose(encode_set(b"", b"own", b"v"), Waiter(), loop.now, loop.now + 60)
+    loop.turn()
+
+    subject.manager.space_changed("log", False)
+    loop.now += 30
+    subject.manager.watch_log(loop.now)
+    subject.manager.space_changed("log", True)
+    subject.manager.watch_log(loop.now)
+    assert not subject.standing.log_hangs
+
+    subject.manager.watch_log(loop.now + 30)
+    assert subject.standing.log_hangs

@@ -5,6 +5,8 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
+import pytest
+
 from kvorum.storage.free_space import FreeSpace
 
 if TYPE_CHECKING:
@@ -66,3 +68,19 @@ def test_no_reserve_is_always_enough_but_not_ample(tmp_path: Path) -> None:
     assert looks(space, volume, 1000, 0) == [True, True]
     assert not space.ample
     assert set(volume.asked) == {tmp_path}, "the nearest directory that exists"
+
+
+@pytest.mark.parametrize(
+    ("inodes", "free_inodes", "free_mebibytes", "is_cause"),
+    [(200, 0, 900, True), (200, 3, 900, True), (200, 100, 900, False), (0, 0, 900, False), (200, 0, 0, False)],
+    ids=["none", "too few for a store", "enough", "not counted, as on btrfs", "made from bytes, as on ZFS"],
+)
+def test_inodes_are_named_only_if_they_are_the_cause(tmp_path, inodes, free_inodes, free_mebibytes, is_cause) -> None:
+    """The log's disk counts too."""
+    (tmp_path / "log").mkdir()
+
+    def statvfs(path):
+        left = free_inodes if path.name == "log" else inodes
+        return SimpleNamespace(f_frsize=MIB, f_bavail=free_mebibytes, f_files=inodes, f_favail=left)
+
+    assert FreeSpace(tmp_path, 0, statvfs).lacks_inodes() == is_cause

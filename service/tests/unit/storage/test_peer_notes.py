@@ -43,7 +43,7 @@ def test_next_process_reads_the_last_notes(directory):
 
 
 def test_notes_of_another_cluster_do_not_count(directory):
-    """A relocated directory gets a new cluster id."""
+    """A directory that has promised nothing can enter another cluster."""
     write(directory, NOTES)
     directory.set_cluster_id(None)
     directory.set_cluster_id(b"d" * 16)
