@@ -22,6 +22,7 @@ from kvorum_idl import load as load_idl
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
     from kvorum_client._calls.cache import CacheCalls
+    from kvorum_client._calls.watch import Watch
     from kvorum_client.database._aio.changes import AsyncChanges
 
 __all__ = [
@@ -44,6 +45,7 @@ __all__ = [
     "new_after",
     "note_history",
     "note_served",
+    "on_demand",
     "outlasted",
     "parse_again",
     "pass_on",
@@ -70,7 +72,13 @@ def new_after(problem: Exception) -> int | None:
 
 def position_of(changes: AsyncChanges) -> tuple[int | None, int, str]:
     """A watch's ``version`` and ``beyond``, and a point of their history. The point is empty if no node named one."""
-    return changes._backlog.position[0], changes.beyond, changes._source._history  # noqa: SLF001 - of this package
+    return changes._backlog.position[0], changes.beyond, changes._history  # noqa: SLF001 - of this package
+
+
+def on_demand(watch: Watch) -> Watch:
+    """Have a new watch send calls only when it is read or polled. Such a watch does not keep its place."""
+    watch._ahead.give_way()  # noqa: SLF001 - of this package
+    return watch
 
 
 def note_history(client: KvorumClient, version: int, point: str) -> None:

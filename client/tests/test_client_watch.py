@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import math
+import weakref
 
 import pytest
 
@@ -359,6 +361,20 @@ async def test_iteration_that_is_left_gives_its_connection_back(nodes, changes) 
         pool = client._caller.nodes.pools[nodes[0].endpoint]
         while pool._private:
             await asyncio.sleep(0.01)
+
+
+async def test_calls_keep_no_context_that_keeps_their_watch(nodes, changes, everybody) -> None:
+    """Web frameworks keep the objects of a request in context variables."""
+    request = contextvars.ContextVar("request")
+
+    async def serve() -> weakref.ref:
+        request.set([])
+        request.get().append(everybody.watch(from_version=0))
+        await eventually(lambda: asked(nodes))
+        return weakref.ref(request.get()[0])
+
+    dropped = await asyncio.create_task(serve())
+    await eventually(lambda: dropped() is None)
 
 
 def test_end_of_a_prefix_is_the_next_key_that_does_not_begin_with_it() -> None:

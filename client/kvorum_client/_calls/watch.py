@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base import times
@@ -17,6 +17,7 @@ from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa
 from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.points import version_of
+from kvorum_client._calls.read_ahead import ReadAhead
 from kvorum_client._connections.wire import struct_type
 from kvorum_client.errors import (
     CertificateRefusedError,
@@ -72,41 +73,13 @@ def watch_request(
     return fields
 
 
-class Backlog:
-    """The events that have arrived and were not handed out. The loop adds them, and any thread may pop an entry."""
-
-    def __init__(self, version: int | None) -> None:
-        self.entries: list[tuple[int | None, int, Any]] = []
-        """Each event with the `position` before it. The oldest event stands last."""
-        self.version = version
-        """The version up to which all events have arrived."""
-
-    def add(self, events: list[Any], version: int | None) -> None:
-        """Take in whole commits, which are complete up to a version."""
-        before, beyond = self.version, 0
-        batch: list[tuple[int | None, int, Any]] = []
-        for event in events:
-            if batch and batch[-1][2].version != event.version:
-                before, beyond = batch[-1][2].version, 0
-            batch.append((before, beyond, event))
-            beyond += 1
-        self.entries[:0] = reversed(batch)
-        self.version = version
-
-    @property
-    def position(self) -> tuple[int | None, int]:
-        """The version up to which all events were handed out, and how many of the next commit were."""
-        version = self.version  # read first, because `add` sets it last
-        oldest = self.entries[-1:]
-        return oldest[0][:2] if oldest else (version, 0)
-
-
 class Watch:
     """
     An async iterator of `WatchEvent`, which `KvorumClient.watch` returns.
 
     A watch ends with `close`, its ``async with`` block, its garbage collection, or the closing of its client. During an
-    outage it waits and retries. It buffers at most two replies, however slowly it is read.
+    outage it waits and retries. It keeps its place while the program does other work. However slowly it is read, it
+    buffers at most two replies, and 64 KiB of changes between them.
 
     Raises (from the iteration):
         HistoryGoneError: The requested changes are older than the retained history. Or the store's history is another
@@ -119,51 +92,34 @@ class Watch:
 
     def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
         self._caller = caller
-        self._ranges = ranges
-        self._backlog = Backlog(from_version)
-        self._position = from_version
-        """The version after which the next call asks for events."""
-        self._connection: WatchConnection | None = None  # `__del__` reads it, also if the next line raises
-        self._loop = steady(asyncio.get_running_loop())
-        self._history = caller.history_of(from_version)
-        """A point that the store's history must contain; empty if none is known."""
-        self._is_checked = False
-        """Whether the node that sent the latest reply checks such points. Releases before 0.8.0 don't."""
-        self.endpoint = ""
+        self._calls = WatchCalls(caller, ranges, from_version)
+        self._ahead = ReadAhead(caller, self._calls)
+
+    @property
+    def endpoint(self) -> str:
         """The node that was asked last."""
-        self._reply: asyncio.Future[Any] | None = None
-        self._logins = 0
-        """Those of the connection when the call under way was sent."""
-        self._made_at = self._loop.time()
-        self._begun = False
-        """Whether the cluster was there for it; from then on it outlasts any outage."""
-        self._start = caller.start_watch(from_version)
-        self._closed = False
-        self._wait_s = WAIT_S
-        self._is_polled = False
-        self._at_leader = False
-        """Whether it waits at the leader, which hears of a commit first, and cannot lag unnoticed."""
+        return self._calls.endpoint
 
     @property
     def version(self) -> int | None:
         """
         The version up to which all events were yielded. Pass it as ``from_version`` to resume the watch.
 
-        Without ``from_version``, it is None until the iteration has started.
+        Without ``from_version``, it is None until the watch has started.
         """
-        version = self._backlog.position[0]
+        version = self._ahead.backlog.position[0]
         self._remember(version)
         return version
 
     def _remember(self, version: int | None) -> None:
         """The program is told a version, at which another watch may resume."""
-        if version is not None and self._history:
-            self._caller.points.remember(version, self._history)
+        if version is not None and self._calls.history:
+            self._caller.points.remember(version, self._calls.history)
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
-        await self._begin()
-        self._begun |= self._caller.nodes.heard_at > -math.inf
+        await self._ahead.begin()
+        self._calls.begun |= self._caller.nodes.heard_at > -math.inf
         return self
 
     async def __aexit__(
@@ -173,20 +129,18 @@ class Watch:
 
     def close(self) -> None:
         """Stop watching; an iteration ends."""
-        self._closed = True
-        self.hang_up()
+        self._ahead.close()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> WatchEvent:
         """Give the next event, whenever it comes."""
-        while not self._backlog.entries:
-            if self._closed and self._position is not None:
-                raise StopAsyncIteration
-            self._backlog.add(*await self._read())
-        _, _, event = self._backlog.entries.pop()
-        self._caller.points.remember(event.version, self._history)
+        if not self._ahead.backlog.entries and not await self._ahead.fill(None):
+            await self._ahead.begin()  # a watch that was closed at once has a version too
+            raise StopAsyncIteration
+        _, _, event = self._ahead.backlog.entries.pop()
+        self._caller.points.remember(event.version, self._calls.history)
         is_clear = event.type == "clear"
         return WatchEvent(
             event.version,
@@ -197,17 +151,6 @@ class Watch:
             event.value or None if is_clear else None,
             bool(event.expired),
         )
-
-    async def _begin(self) -> None:
-        if self._position is None and self._start is not None:
-            if not self._start.done():
-                await asyncio.wait((self._start,))
-            if self._start.cancelled():
-                text = "the client is closed"
-                raise ClientClosedError(text)
-            self._backlog.version = self._position = int(self._start.result().read_version)
-            self._history = self._start.result().history or ""
-            self._begun = True
 
     async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
         """
@@ -221,54 +164,116 @@ class Watch:
 
         After `HistoryGoneError`, read the data again. The next poll may begin at the version of that read.
         """
-        if self._closed:
+        self._ahead.give_way()
+        return await self._calls.poll(ranges, from_version, wait_s)
+
+    def hang_up(self) -> None:
+        """Abandon the request in flight. The watch stays usable, and sends a new request when it is next read."""
+        self._ahead.hang_up()
+
+    def __del__(self) -> None:
+        """End the calls of a watch that the program has dropped."""
+        if hasattr(self, "_ahead") and not self._calls.closed:
+            with suppress(RuntimeError):  # the loop is closed
+                self._calls.loop.call_soon_threadsafe(self._ahead.close)
+
+
+class WatchCalls:
+    """The calls of one watch. Tasks and callbacks refer to this and never to the `Watch`, which a program may drop."""
+
+    def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
+        self._caller = caller
+        self._ranges = ranges
+        self.position = from_version
+        """The version after which the next call asks for events."""
+        self._connection: WatchConnection | None = None
+        self.loop = steady(asyncio.get_running_loop())
+        self.history = caller.history_of(from_version)
+        """A point that the store's history must contain; empty if none is known."""
+        self.is_checked = False
+        """Whether the node that sent the latest reply checks such points. Releases before 0.8.0 don't."""
+        self.endpoint = ""
+        """The node that was asked last."""
+        self.reply: asyncio.Future[Any] | None = None
+        self._logins = 0
+        """Those of the connection when the call under way was sent."""
+        self._made_at = self.loop.time()
+        self.begun = False
+        """Whether the cluster was there for it; from then on it outlasts any outage."""
+        self._start = caller.start_watch(from_version)
+        self.closed = False
+        self._wait_s = WAIT_S
+        self._at_leader = False
+        """Whether it waits at the leader, which hears of a commit first, and cannot lag unnoticed."""
+
+    async def begin(self) -> int | None:
+        """Wait until the position is known. Gives the version of the start to the one caller that has set it."""
+        start = self._start
+        if start is None:
+            return None
+        if not start.done():
+            await asyncio.wait((start,))
+        if self.position is not None:
+            return None
+        if start.cancelled():
+            text = "the client is closed"
+            raise ClientClosedError(text)
+        self.position = int(start.result().read_version)
+        self.history = start.result().history or ""
+        self.begun = True
+        self._start = None  # the task keeps the program's context variables, and those may keep the watch
+        return self.position
+
+    def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Go on where the client does, or raise RuntimeError."""
+        self._caller.bind(loop)
+        self.hang_up()
+        self.loop = loop
+
+    async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
+        """See `Watch.poll`."""
+        if self.closed:
             text = "the watch is closed"
             raise ClientClosedError(text)
-        end = self._loop.time() + wait_s
-        if self._reply is not None and not self._covers(ranges, from_version, wait_s):
+        end = self.loop.time() + wait_s
+        if self.reply is not None and not self._covers(ranges, from_version, wait_s):
             self.hang_up()
-        self._ranges, self._position, self._is_polled, self._at_leader = [*ranges], from_version, True, True
+        self._ranges, self.position, self._at_leader = [*ranges], from_version, True
         while True:  # a long wait takes several calls, so that a dead connection is noticed
             self._wait_s = min(wait_s, WAIT_S)
             try:
-                events, _ = await self._read()
+                events = await self.read()
             except HistoryGoneError:
-                self._history = ""
+                self.history = ""
                 raise
-            if events or wait_s <= WAIT_S or self._closed:
-                self._caller.points.remember(self._position, self._history)
-                return events, self._position
-            wait_s = max(end - self._loop.time(), 0)
+            if events or wait_s <= WAIT_S or self.closed:
+                self._caller.points.remember(self.position, self.history)
+                return events, self.position
+            wait_s = max(end - self.loop.time(), 0)
 
     def _covers(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> bool:
         """Whether the call under way can stand for this one."""
-        return ranges == self._ranges and (self._position or 0) <= from_version and self._wait_s <= wait_s
+        return ranges == self._ranges and (self.position or 0) <= from_version and self._wait_s <= wait_s
 
-    # --- calls --------------------------------------------------------------------------------------------------------
+    async def read(self) -> list[Any]:
+        """The events of one reply, which are complete up to `position`."""
+        if self.loop.is_closed():
+            self.move_to(asyncio.get_running_loop())
+        answer = await self.next_reply()
+        return [] if answer is None else self.accept(answer)
 
-    async def _read(self) -> tuple[list[Any], int | None]:
-        """The events of one reply, and the version up to which they are complete; the start is an empty batch."""
-        if self._loop.is_closed():  # the watch goes on where its client does
-            self._caller.bind(asyncio.get_running_loop())
-            self.hang_up()
-            self._loop = asyncio.get_running_loop()
-        if self._position is None:
-            await self._begin()
-            return [], self._position
-        reply = await self._next_reply()
-        if reply is None:
-            return [], self._position
-        events = [event for event in reply.events if event.version > self._position]
-        self._position = max(reply.resume_version, self._position)
-        self._is_checked = reply.history is not None
-        if self._is_checked:
-            self._history = reply.history
+    def accept(self, answer: Any) -> list[Any]:
+        """Move the position behind a good reply, and give its new events."""
+        self.reply = None
+        events = [event for event in answer.events if event.version > self.position]
+        self.position = max(answer.resume_version, self.position)
+        self.is_checked = answer.history is not None
+        if self.is_checked:
+            self.history = answer.history
         self._caller.news += bool(events)
         if events:
             self._note_change()
-        if not self._is_polled:
-            self._ask()  # the next reply may come while these events are looked at
-        return events, self._position
+        return events
 
     def _note_change(self) -> None:
         """Tell the client which node has shown a change."""
@@ -276,71 +281,66 @@ class Watch:
         if informant != self._caller.informants.latest:
             self._caller.informants.switch_to(informant)
         if self._connection is not None:
-            self._caller.nodes.topology.changed(informant, self._loop.time())
+            self._caller.nodes.topology.changed(informant, self.loop.time())
 
-    def _ask(self) -> None:
+    def ask(self) -> None:
         """Send the next call, if the connection still stands."""
         connection = self._connection
         if connection is None or connection.retired:
             return
-        self._history = self._history or self._caller.nodes.history
-        fields = watch_request(self._ranges, self._position, self._wait_s, history=self._history)
-        self._reply = connection.watch(fields, WAIT_S + SLACK_S)
+        self.history = self.history or self._caller.nodes.history
+        fields = watch_request(self._ranges, self.position, self._wait_s, history=self.history)
+        self.reply = connection.watch(fields, WAIT_S + SLACK_S)
         self._logins = connection.logins
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
         self._caller.nodes.keep_probing()
 
     def hang_up(self) -> None:
-        """Abandon the request in flight. The watch stays usable, and sends a new request when it is next read."""
-        if self._connection is not None and not self._loop.is_closed():
-            self._connection.leave(self._reply)
-        self._connection = self._reply = None
+        """Abandon the request in flight."""
+        if self._connection is not None and not self.loop.is_closed():
+            self._connection.leave(self.reply)
+        self._connection = self.reply = None
 
-    def __del__(self) -> None:
-        """Give up the call of an iteration that was left."""
-        if self._connection is not None and not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(self._connection.leave, self._reply)
-
-    async def _next_reply(self) -> Any:
+    async def next_reply(self) -> Any:
         """A good reply from whichever node gives one; None if the watch was closed."""
         caller = self._caller
         trouble = _Trouble(caller)
         with ExitStack() as waiting:
-            while not self._closed:
+            while not self.closed:
                 try:
                     reply = await self._attempt(trouble.avoid)
                 except KvorumError as problem:
                     self.hang_up()
                     if not trouble.failures:
                         waiting.enter_context(caller.waiting())
-                    self._begun |= caller.nodes.heard_at > self._made_at
-                    trouble.judge(problem, has_begun=self._begun)
+                    self.begun |= caller.nodes.heard_at > self._made_at
+                    trouble.judge(problem, has_begun=self.begun)
                     await trouble.pause(self.endpoint)
                 else:
-                    self._begun = caller.refusals.was_served = True
+                    self.begun = caller.refusals.was_served = True
                     return reply
         return None
 
     async def _attempt(self, avoid: set[str]) -> Any:
         """Wait for the answer to the call under way, or make one, perhaps on a new connection; None if closed."""
-        if self._reply is None:
+        if self.reply is None:
             if self._connection is None or self._connection.retired:
                 await self._connect(avoid)
-                if self._closed:
+                if self.closed:
                     self.hang_up()
                     return None
-            self._ask()
-        reply = self._reply
+            self.ask()
+        reply = self.reply
         assert reply is not None, "asked on a connection that stands"
         if not reply.done():
             await asyncio.wait((reply,))  # the call outlives a caller who gives up and comes back
-        if self._closed:
+        if self.closed:
             return None
         if isinstance(reply.exception(), TimeoutError):
             text = f"{self.endpoint} did not answer watch within {WAIT_S + SLACK_S:g} s"
             raise ReadTimeoutError(text, endpoint=self.endpoint)
-        self._reply = None
+        self.reply = None
         answer = reply.result()
         if answer.success:
             return answer
@@ -354,7 +354,7 @@ class Watch:
             self.endpoint = problem.endpoint or self.endpoint
             raise
         self.endpoint = self._connection.endpoint
-        self._caller.nodes.topology.placed(self._connection.node_id, self._loop.time())
+        self._caller.nodes.topology.placed(self._connection.node_id, self.loop.time())
 
     async def _dial(self, avoid: set[str]) -> WatchConnection:
         nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)
@@ -375,7 +375,7 @@ class Watch:
             self._connection.retire()  # another node may do better; the other watches follow with their next calls
         text = self._connection.explained(code, text or "no text")
         problem = error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
-        self._caller.refusals.judge(problem, self._connection, self._logins, self._loop.time(), self._caller.nodes)
+        self._caller.refusals.judge(problem, self._connection, self._logins, self.loop.time(), self._caller.nodes)
         return self._gone(problem, history) if isinstance(problem, TransactionTooOldError) else problem
 
     def _gone(self, problem: KvorumError, new_from: str | None) -> HistoryGoneError:
@@ -385,7 +385,7 @@ class Watch:
             text = f"{problem} ({causes})"
             return HistoryGoneError(text, code=problem.code, endpoint=problem.endpoint)
         version = version_of(new_from)
-        kind = _HistoryWentBackError if version < (self._position or 0) else HistoryGoneError
+        kind = _HistoryWentBackError if version < (self.position or 0) else HistoryGoneError
         gone = kind(str(problem), code=problem.code, endpoint=problem.endpoint)
         gone._new_after = version  # noqa: SLF001 - of this package
         self._caller.points.remember(version, new_from)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.times import IDLE_S, RETRY
@@ -17,7 +18,7 @@ from kvorum_client._connections.wire import Method
 from kvorum_client.errors import ClientClosedError, ProtocolViolationError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Coroutine
     from random import Random
 
 _WATCH: Final = Method("watch")
@@ -163,6 +164,15 @@ class Placement:
         self._dials = 0
         """How many have followed each other closely."""
         self._dial_after = 0.0
+        self._tasks: dict[asyncio.Task[Any], None] = {}
+        self.is_aborted = False
+
+    def spawn(self, attempts: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
+        """Run the attempts of a watch in a task that `abort` ends."""
+        task = asyncio.create_task(attempts, name="kvorum client watch", context=Context())
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop, context=Context())
+        return task
 
     async def connection(self, dial: Callable[[], Awaitable[WatchConnection]]) -> WatchConnection:
         """The shared connection, or a new one from ``dial``. At an old node, each watch gets its own."""
@@ -207,8 +217,9 @@ class Placement:
             self._dialling = None
 
     def abort(self) -> list[asyncio.Future[Any]]:
-        """End the dial; gives the task that is still to end."""
-        return [self._dialling] if self._dialling is not None and self._dialling.cancel() else []
+        """End the dial and the attempts of watches; gives the tasks that are still to end."""
+        self.is_aborted = True
+        return [task for task in (self._dialling, *self._tasks) if task is not None and task.cancel()]
 
     async def _pause(self) -> None:
         """In an outage, a thousand watches must not dial more often than one."""

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import Outage
+from kvorum_client._toolkit import Outage, on_demand
 from kvorum_client.database import (
     ConflictError,
     HistoryGoneError,
@@ -274,7 +274,7 @@ class Taker:
         if self._watch is None or monotonic() > self._watched_at + TEND_S:  # what it missed since is not worth reading
             self._close_watch()
             ranges = [WatchRange(*self._jobs.space.range(part)) for part in ("waiting", "delayed", "worker")]
-            self._watch = self._client.watch(ranges=ranges, from_version=self._looked)
+            self._watch = on_demand(self._client.watch(ranges=ranges, from_version=self._looked))
             self._due = 0
         else:
             until_due = self._due - jobs.wall()

@@ -42,7 +42,7 @@ BUGS: Final = (
         "watcher restarts behind half a commit",
         0,
         "The client names a version as reached while it still has changes of that commit to hand out.",
-        (Edit("kvorum_client._calls.watch:Backlog.add", ((" and batch[-1][2].version != event.version:", ":"),)),),
+        (Edit("kvorum_client._calls.read_ahead:Backlog.add", ((" and batch[-1][2].version != event.version:", ":"),)),),
         kinds=("client cut",),
     ),
     Bug(
@@ -64,7 +64,7 @@ BUGS: Final = (
         0,
         "It never asks who the members are, and waits for ever once all nodes it was given have been replaced.",
         (
-            Edit("kvorum_client._calls.watch:Watch._ask", (("self._caller.nodes.keep_up()", "pass"),)),
+            Edit("kvorum_client._calls.watch:WatchCalls.ask", (("self._caller.nodes.keep_up()", "pass"),)),
             Edit("kvorum_client._topology.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
             Edit("kvorum_client._core.topology:Topology._members_due", (("self._names_nodes or ", ""),)),
         ),

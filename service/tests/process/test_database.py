@@ -318,7 +318,7 @@ async def test_lock_is_handed_over_although_the_watch_hangs(monkeypatch: pytest.
         async with db.lock("job", ttl=60, timeout=30):
             pass
 
-    monkeypatch.setattr("kvorum_client._calls.watch.Watch._attempt", hang)
+    monkeypatch.setattr("kvorum_client._calls.watch.WatchCalls._attempt", hang)
     async with kvorum.connect_async("memory:") as db:
         async with db.lock("job", ttl=60):
             waiting = asyncio.create_task(wait())

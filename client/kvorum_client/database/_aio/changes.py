@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client._calls.watch import Backlog
+from kvorum_client._calls.read_ahead import NO_CHANGE, Backlog
 from kvorum_client._connections.connection import look_at
 from kvorum_client.database._aio.codecs import decode_value
 from kvorum_client.database._aio.given import timeout_of
@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client._api.client import KvorumClient
+    from kvorum_client._calls.watch import Watch
     from kvorum_client.database._aio.codecs import Codec
     from kvorum_client.database._aio.given import Seconds
     from kvorum_client.results import KeyValue
@@ -72,6 +73,53 @@ class _Present:
         return (events[:-1], None) if self._begin < self._end else (events, version)
 
 
+class _WatchedPresent(_Present):
+    """
+    The same, with a watch from the first page on.
+
+    The pairs are equal at all versions before the watch's first change. So the pages of a slow reader move on to a
+    later version when theirs has left the history.
+    """
+
+    def __init__(self, client: KvorumClient, begin: bytes, end: bytes) -> None:
+        super().__init__(client, begin, end)
+        self._client = client
+        self._range = WatchRange(begin, end)
+        self._version = 0
+        self._closed = False
+        self.watch: Watch | None = None
+
+    def close(self) -> None:
+        self._closed = True
+        if self.watch is not None:
+            self.watch.close()
+
+    async def read(self) -> tuple[list[WatchEvent], int | None]:
+        """Like `_read`; an empty batch once it is closed."""
+        if self.watch is None:
+            return await self._read_first()
+        while not self._closed:
+            try:
+                return await self._read()
+            except HistoryGoneError:
+                later = await self.watch._ahead.unchanged_until(self._version)  # noqa: SLF001 - of this package
+                if later <= self._version and not self._closed:
+                    raise
+            self._version = later
+            self._transaction = self._client.transaction()
+            self._transaction.set_read_version(later)
+        return [], None
+
+    async def _read_first(self) -> tuple[list[WatchEvent], int | None]:
+        self._version = await self._transaction.get_read_version()
+        batch = await self._read()
+        if not self._closed:
+            self.watch = self._client.watch(ranges=[self._range], from_version=self._version)
+            self.watch._calls.history = self._history  # noqa: SLF001 - of this package
+            await self.watch.__aenter__()
+        return batch
+
+
 class AsyncChanges:
     """
     A watch: an async iterator of `Change` events. `AsyncDatabase.watch` returns one.
@@ -81,7 +129,7 @@ class AsyncChanges:
     """
 
     _reading: asyncio.Future[tuple[list[Any], int | None]] | None = None
-    """The read of the next batch. All who wait share it. A task does the read if it must outlast a timeout."""
+    """The read of the next page. All who wait share it. A task does the read if it must outlast a timeout."""
 
     def __init__(
         self,
@@ -97,19 +145,26 @@ class AsyncChanges:
         if initial and from_version is not None:
             msg = "a watch begins with the present values (initial), or goes on after from_version: give one of them"
             raise ValueError(msg)
-        self._client = client
         self._space = space
         self._codec = codec
         self._start = start
         begin, end = space.range(start, prefix=prefix)
         if start != () and prefix is None:
             begin = space.pack(start)  # stands directly before those below it
-        self._range = WatchRange(begin, end)
-        self._source = (
-            _Present(client, begin, end) if initial else client.watch(ranges=[self._range], from_version=from_version)
-        )
-        self._backlog = Backlog(from_version)
+        self._source: _WatchedPresent | Watch
+        if initial:
+            self._source = _WatchedPresent(client, begin, end)
+            self._backlog = Backlog(None)
+        else:
+            self._source = client.watch(ranges=[WatchRange(begin, end)], from_version=from_version)
+            self._backlog = self._source._ahead.backlog  # noqa: SLF001 - of this package
         self._closed = False
+
+    @property
+    def _history(self) -> str:
+        """A point of the history that the changes belong to; empty if no node has named one."""
+        source = self._source
+        return source._history if isinstance(source, _Present) else source._calls.history  # noqa: SLF001 - ours
 
     @property
     def version(self) -> int | None:
@@ -130,10 +185,10 @@ class AsyncChanges:
         return 0 if version is None else count
 
     async def __aenter__(self) -> Self:
-        if self._backlog.version is None and not self._backlog.entries and not self._closed:
-            await self._receive(None)
         if not isinstance(self._source, _Present):
             await self._source.__aenter__()
+        elif not self._backlog.entries and not self._closed:
+            await self._receive(self._source, None)
         return self
 
     async def __aexit__(
@@ -147,8 +202,7 @@ class AsyncChanges:
         if self._reading is not None:
             self._reading.cancel()
             self._reading = None
-        if not isinstance(self._source, _Present):
-            self._source.close()
+        self._source.close()
         if self._backlog.position[0] is None:  # the rest of the present values is not handed out
             self._backlog.version = None
             self._backlog.entries.clear()
@@ -180,36 +234,37 @@ class AsyncChanges:
         """Wait until the backlog has an event; False if the watch is closed and has none."""
         if self._reading is not None and self._reading.cancelled():  # by the end of its loop
             self._reading = None
+        end = None if wait_s is None else began + wait_s
         while not self._backlog.entries and not self._closed:
-            await self._receive(None if wait_s is None else began + wait_s - asyncio.get_running_loop().time())
+            if not isinstance(self._source, _Present):
+                return await self._source._ahead.fill(end)  # noqa: SLF001 - of this package
+            await self._receive(self._source, None if end is None else end - asyncio.get_running_loop().time())
         return bool(self._backlog.entries)
 
-    async def _receive(self, wait_s: float | None) -> None:
-        """Wait for the next batch, which may be empty. The first waiter that wakes adds it to the backlog."""
+    async def _receive(self, present: _WatchedPresent, wait_s: float | None) -> None:
+        """Wait for the next page, which may be empty. The first waiter that wakes adds it to the backlog."""
         reading = self._reading
         if reading is None and wait_s is None:
-            reading = await self._read_here()
+            reading = await self._read_here(present)
         elif reading is None:
-            reading = self._reading = asyncio.create_task(self._source._read())  # noqa: SLF001 - of this package
+            reading = self._reading = asyncio.create_task(present.read())
             reading.add_done_callback(look_at)
         if not reading.done():
             await asyncio.wait((reading,), timeout=wait_s)
         if not reading.done():
-            msg = "no change has arrived in time; the watch is still open"
-            raise TimeoutError(msg)
+            raise TimeoutError(NO_CHANGE)
         if reading is self._reading:
             self._reading = None
             self._backlog.add(*reading.result())
-            if isinstance(self._source, _Present) and self._backlog.version is not None:
-                watch = self._client.watch(ranges=[self._range], from_version=self._backlog.version)
-                watch._history = self._source._history  # noqa: SLF001 - of this package
-                self._source = await watch.__aenter__()
+            if present.watch is not None and self._backlog.version is not None:
+                self._source = present.watch
+                present.watch._ahead.hand_over(self._backlog)  # noqa: SLF001 - of this package
 
-    async def _read_here(self) -> asyncio.Future[Any]:
+    async def _read_here(self, present: _WatchedPresent) -> asyncio.Future[Any]:
         """Read in the caller's task, which spares two turns of the loop. If that fails, another waiter reads anew."""
         reading = self._reading = asyncio.get_running_loop().create_future()
         try:
-            batch = await self._source._read()  # noqa: SLF001 - of this package
+            batch = await present.read()
         except BaseException:
             self._reading = None
             reading.cancel()

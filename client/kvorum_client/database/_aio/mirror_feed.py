@@ -270,13 +270,16 @@ class Feed:
     async def _watch(self, version: int) -> None:
         try:
             async with self._db.client.watch(ranges=[self._span], from_version=version) as watch:
-                watch._history = began_at = self._point  # noqa: SLF001 - of this package
+                watch._ahead.give_way()  # noqa: SLF001 - a mirror checks the history of each reply
+                calls = watch._calls  # noqa: SLF001 - of this package
+                calls.history = began_at = self._point
                 while True:
-                    events, newest = await watch._read()  # noqa: SLF001 - of this package
-                    point = watch._history if began_at and watch._is_checked else None  # noqa: SLF001 - as above
+                    events = await calls.read()
+                    calls.ask()  # the next reply may come while these events are applied
+                    point = calls.history if began_at and calls.is_checked else None
                     if not await self._is_same_history(point):
                         break
-                    self._advance(events, newest)
+                    self._advance(events, calls.position)
                     if asyncio.get_running_loop().time() - self._refreshed_at >= REFRESH_S:
                         self._due.set()
         except KvorumError as problem:

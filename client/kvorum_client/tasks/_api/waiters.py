@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
+from kvorum_client._toolkit import on_demand
 from kvorum_client.tasks._stored import damage, joins, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
@@ -153,7 +154,7 @@ async def end_of(
     loop = asyncio.get_running_loop()
     for number in range(WATCHES_MAX):
         if (watch := _watches.get(place := (client, loop, store.space.prefix, number))) is None:
-            watch = _watches[place] = _SharedWatch(client.watch(from_version=version))
+            watch = _watches[place] = _SharedWatch(on_demand(client.watch(from_version=version)))
         if not watch.waiters:
             break
     assert watch is not None

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, TooLargeError, WatchRange
+from kvorum_client._toolkit import on_demand
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks._logging.drops import log_drops
@@ -152,7 +153,8 @@ class Chores:
         version = await self._client.run(lambda tr: tr.get_read_version())
         doubt()
         self._late_s, read_at = math.inf, -math.inf
-        with contextlib.closing(self._client.watch(ranges=self._ranges(worker), from_version=version)) as watch:
+        watch = on_demand(self._client.watch(ranges=self._ranges(worker), from_version=version))
+        with contextlib.closing(watch):
             while True:
                 if monotonic() > read_at + CLOCK_S:  # the watch sees only the nearest places, and no lease
                     read_at = monotonic()

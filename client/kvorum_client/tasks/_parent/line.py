@@ -7,7 +7,7 @@ import random
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import writes_in
+from kvorum_client._toolkit import on_demand, writes_in
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._parent.crew import GLANCE_S, RANK_MAX
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
@@ -288,7 +288,9 @@ class Line:
         """
         if monotonic() > self._looked_at + STALE_S:
             return
-        watch = self._watch = self._watch or self._client.watch(ranges=self._ranges, from_version=self._heads.version)
+        watch = self._watch = self._watch or on_demand(
+            self._client.watch(ranges=self._ranges, from_version=self._heads.version)
+        )
         news: set[bytes] = set()
         while not await self._follow(watch, news, WATCH_WAIT_S):
             pass

@@ -105,12 +105,12 @@ class Programs:
             while True:
                 async with client.watch(b"hot") as watch:
                     await anext(watch)
-                    if watch._connection.node_id == self.sick:
+                    if watch._calls._connection.node_id == self.sick:
                         self.watching = watch
                         async for event in watch:
                             self.seen.append(int(event.value))
                             self.note("event", self.written.get(self.seen[-1], self.world.now()))
-                    watch._connection.abort()
+                    watch._calls._connection.abort()
 
     async def hold(self):
         async with self.db() as db, db.lock("held", ttl=4):
@@ -238,7 +238,7 @@ def test_idle_watcher_leaves_a_silent_node_within_four_seconds(addresses):
         async with programs.client() as client, client.watch(b"hot") as watch, programs.client() as writer:
             event = asyncio.ensure_future(anext(watch))
             await asyncio.sleep(1)
-            connection, since = watch._connection, world.now()
+            connection, since = watch._calls._connection, world.now()
             await world.until(lambda: connection.heard_at > since, within_s=4, what="a probe")
             programs.balanced = itertools.cycle(world.node_ids)
             world.pause(connection.node_id)

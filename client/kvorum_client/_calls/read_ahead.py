@@ -1,0 +1,224 @@
+"""
+Keeps a watch's call under way whether or not the program reads, so that the position stays within the history.
+
+Each good reply sends the next call from a callback. A task runs only while the watch starts, connects or retries.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from contextvars import Context
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._connections.connection import look_at
+from kvorum_client.errors import HistoryGoneError, KvorumError
+
+if TYPE_CHECKING:
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._calls.watch import WatchCalls
+
+HELD_EVENTS: Final = 100
+HELD_BYTES: Final = 64 * 1024
+"""A watch that holds so much for its next read makes no further call."""
+
+NO_CHANGE: Final = "no change has arrived in time; the watch is still open"
+
+
+class Backlog:
+    """The events that have arrived and were not handed out. The loop adds them, and any thread may pop an entry."""
+
+    def __init__(self, version: int | None) -> None:
+        self.entries: list[tuple[int | None, int, Any]] = []
+        """Each event with the `position` before it. The oldest event stands last."""
+        self.version = version
+        """The version up to which all events have arrived."""
+
+    def add(self, events: list[Any], version: int | None) -> None:
+        """Take in whole commits, which are complete up to a version."""
+        before, beyond = self.version, 0
+        batch: list[tuple[int | None, int, Any]] = []
+        for event in events:
+            if batch and batch[-1][2].version != event.version:
+                before, beyond = batch[-1][2].version, 0
+            batch.append((before, beyond, event))
+            beyond += 1
+        self.entries[:0] = reversed(batch)
+        self.version = version
+
+    @property
+    def position(self) -> tuple[int | None, int]:
+        """The version up to which all events were handed out, and how many of the next commit were."""
+        version = self.version  # read first, because `add` sets it last
+        oldest = self.entries[-1:]
+        return oldest[0][:2] if oldest else (version, 0)
+
+
+class ReadAhead:
+    """See the module text. Callbacks and tasks get empty contexts: a context variable may refer to the watch."""
+
+    def __init__(self, caller: Caller, calls: WatchCalls) -> None:
+        self._caller = caller
+        self._calls = calls
+        self._placement = caller.nodes.placements[False]
+        self.backlog = Backlog(calls.position)
+        self.keeps_place = True
+        """False if only a read sends a call."""
+        self._held: list[Any] = []
+        """The events that follow the backlog. Unlike the backlog, they are not handed out after `close`."""
+        self._held_bytes = 0
+        self._pending: asyncio.Future[Any] | None = None
+        """The call under way, or the task that tries to get a good reply."""
+        self._readers: list[asyncio.Future[bool]] = []
+        self._is_wanted = False
+        """Whether a read has waited since the latest reply, also one that has given up."""
+        self._problem: BaseException | None = None
+        """What a read raises once all events are handed out."""
+        self._first_call = calls.loop.call_soon(self._go_on, context=Context())
+        """A turn later, so that a watch that is made for polls sends no call for its own ranges."""
+
+    async def begin(self) -> None:
+        """Wait until the cluster has said at which version the watch starts."""
+        if (version := await self._calls.begin()) is not None:
+            self.backlog.version = version
+
+    async def fill(self, end: float | None) -> bool:
+        """Wait until the backlog has an event; False if the watch is closed. Raises TimeoutError at ``end``."""
+        while not self.backlog.entries and not self._calls.closed:
+            self._follow_client()
+            if self._held:
+                self.backlog.add(self._take_held(), self._calls.position)
+                self._ask()  # the next reply may come while these events are looked at
+            elif not await self._wait(end):
+                raise TimeoutError(NO_CHANGE)
+        return bool(self.backlog.entries)
+
+    async def unchanged_until(self, beyond: int) -> int:
+        """Before any read: the latest version without a change. Waits while one after ``beyond`` may yet be named."""
+        while not self._held and not self._calls.closed and (self._calls.position or 0) <= beyond:
+            self._follow_client()
+            await self._wait(None)
+        return int(self._held[0].version - 1 if self._held else self.backlog.version or 0)
+
+    def hand_over(self, backlog: Backlog) -> None:
+        """Before any read: go on in a backlog that ends where this watch began."""
+        backlog.version = self.backlog.version
+        self.backlog = backlog
+
+    def give_way(self) -> None:
+        """The owner makes the calls from now on, at positions of its choice."""
+        if self.keeps_place or self._pending is not None:
+            self.hang_up()
+        self.keeps_place = False
+        self._problem = None
+        self._take_held()
+
+    def hang_up(self) -> None:
+        """Make no call until the next read."""
+        self._first_call.cancel()
+        pending, self._pending = self._pending, None
+        self._calls.hang_up()
+        if not self._calls.loop.is_closed():
+            if pending is not None:
+                pending.cancel()
+            self._wake_readers()
+
+    def close(self) -> None:
+        """Make no call any more."""
+        self._calls.closed = True
+        self._take_held()
+        self.hang_up()
+
+    def _take_held(self) -> list[Any]:
+        held, self._held = self._held, []
+        self._held_bytes = 0
+        return held
+
+    def _follow_client(self) -> None:
+        """A database may outlive its event loop."""
+        loop = asyncio.get_running_loop()
+        if loop is not self._calls.loop:
+            self._calls.move_to(loop)
+            self._pending = None
+            self._readers = []
+        self._placement = self._caller.nodes.placements[False]
+
+    async def _wait(self, end: float | None) -> bool:
+        """Wait until the call under way has ended; False if ``end`` comes first."""
+        if self._problem is not None:
+            try:
+                raise self._problem
+            finally:
+                self._problem = None  # the next read tries again
+        self._is_wanted = True
+        self._ask()
+        loop, readers = self._calls.loop, self._readers
+        reader: asyncio.Future[bool] = loop.create_future()
+        timeout = None if end is None else loop.call_later(end - loop.time(), _time_out, reader)
+        readers.append(reader)
+        try:
+            return await reader
+        finally:
+            readers.remove(reader)
+            if timeout is not None:
+                timeout.cancel()
+
+    def _wake_readers(self) -> None:
+        for reader in self._readers:
+            if not reader.done():
+                reader.set_result(True)
+
+    # --- in the background --------------------------------------------------------------------------------------------
+
+    def _go_on(self) -> None:
+        """Ask without a read, unless the client has hung up: it is closed, or its loop ends."""
+        has_room = len(self._held) < HELD_EVENTS and self._held_bytes < HELD_BYTES
+        if self.keeps_place and has_room and not self._placement.is_aborted:
+            self._ask()
+
+    def _ask(self) -> None:
+        """Have a call under way."""
+        if self._pending is not None or self._problem is not None:
+            return
+        if self._calls.reply is None:
+            with contextlib.suppress(KvorumError):  # the task meets it again, and judges it
+                self._calls.ask()
+        pending = self._calls.reply
+        if pending is None or pending.done():
+            pending = self._placement.spawn(self._good_reply())
+        self._pending = pending
+        pending.add_done_callback(self._ended, context=Context())
+
+    async def _good_reply(self) -> Any:
+        await self.begin()
+        return await self._calls.next_reply()
+
+    def _ended(self, pending: asyncio.Future[Any]) -> None:
+        if pending is not self._pending:
+            look_at(pending)
+            return
+        self._pending = None
+        self._wake_readers()
+        if pending.cancelled():
+            return
+        problem = pending.exception()
+        if problem is None and pending.result().success:
+            self._hold(self._calls.accept(pending.result()))
+            self._go_on()
+        elif pending is self._calls.reply:  # one call has failed, so a task takes over
+            self._go_on()
+        elif self._is_wanted or isinstance(problem, HistoryGoneError):  # others may have passed by the next read
+            self._problem = problem
+
+    def _hold(self, events: list[Any]) -> None:
+        self._is_wanted = False
+        self._held += events
+        for event in events[:HELD_EVENTS]:  # more leave no room, whatever their size
+            self._held_bytes += len(event.key) + len(event.value or b"")
+        if not self._held:  # Safety: the version that the program sees never passes an event that it has not got.
+            self.backlog.version = self._calls.position
+
+
+def _time_out(reader: asyncio.Future[bool]) -> None:
+    if not reader.done():
+        reader.set_result(False)

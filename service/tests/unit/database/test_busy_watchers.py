@@ -1,0 +1,199 @@
+"""A watch keeps its place while its program does other work, on three real nodes and virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import collections
+import functools
+
+import pytest
+
+import kvorum
+from kvorum.consensus.base.settings import ConsensusSettings, RetentionSettings
+from kvorum_client import WatchRange
+from kvorum_client._calls import read_ahead, watch
+from kvorum_client._connections.watching import WatchConnection
+from tests.support.garbage import collect_garbage
+from tests.unit.database.simulation import simulated
+
+pytestmark = pytest.mark.slow
+
+RETENTION_S = 3
+ROWS = 40
+"""More than the first page of the present values."""
+
+
+@pytest.fixture(autouse=True)
+def _short_history(monkeypatch):
+    settings = functools.partial(ConsensusSettings, retention=RetentionSettings(retention_s=RETENTION_S))
+    monkeypatch.setattr("kvorum_sim.process.ConsensusSettings", settings)
+    monkeypatch.setattr(watch, "WAIT_S", 1)
+
+
+@pytest.fixture
+def calls(monkeypatch):
+    """The ranges of each watch call."""
+    made, send = [], WatchConnection.watch
+
+    def noted(connection, fields, patience_s):
+        made.append(fields["ranges"])
+        return send(connection, fields, patience_s)
+
+    monkeypatch.setattr(WatchConnection, "watch", noted)
+    return made
+
+
+async def outlast_history(site, db):
+    """Write another key until the present version has left the history."""
+    version = await db.client.get_read_version()
+    while site.world.leader().executor.low_watermark <= version:
+        await db.set("other", 1)
+        await asyncio.sleep(0.5)
+
+
+async def values(changes, count):
+    return [(await changes.next(30)).value for _ in range(count)]
+
+
+@simulated
+async def test_watches_keep_their_place_over_an_outage_however_they_began(site):
+    """Their versions move too, so a later watch can resume there."""
+    db = site.connect("web")
+    read = db.watch("k")
+    await db.set("k", 1)
+    initial = db.watch("k", initial=True)
+    assert await values(read, 1) == await values(initial, 1) == [1]
+    unread, resumed, closed = db.watch("k"), db.watch("k", from_version=read.version), db.watch("k")
+    raw = await db.client.watch(db.space.pack("k")).__aenter__()
+    await asyncio.sleep(0.5)
+
+    site.stop()
+    await site.start()
+    await outlast_history(site, db)
+    closed.close()
+    await db.set("k", 2)
+
+    for changes in (db.watch("k", from_version=closed.version), read, initial, unread, resumed):
+        assert await values(changes, 1) == [2]
+    assert (await anext(raw)).key == db.space.pack("k")
+
+
+@simulated
+async def test_unread_changes_hold_the_version_back_and_not_the_place(site):
+    """A closed watch does not hand them out."""
+    db = site.connect("web")
+    async with db.watch("k") as changes, db.watch("k") as closed:
+        start = changes.version
+        for number in range(3):
+            await db.set("k", number)
+        await outlast_history(site, db)
+        await db.set("k", 3)
+        closed.close()
+
+        assert [change async for change in closed] == []
+        assert changes.version == closed.version == start
+        assert await values(changes, 4) == [0, 1, 2, 3]
+
+
+@pytest.mark.parametrize("wait_s", [1, 10], ids=["a recent reply", "no reply yet"])
+@simulated
+async def test_present_values_outlast_their_version_unless_a_change_has_left_the_history(site, monkeypatch, wait_s):
+    """A recent change follows the present values, and is not among them."""
+    monkeypatch.setattr(watch, "WAIT_S", wait_s)
+    db, names = site.connect("web"), ("quiet", "late", "early")
+    await db.set_many({(name, number): number for name in names for number in range(ROWS)})
+    quiet, late, early = [await db.watch(name, initial=True).__aenter__() for name in names]
+    await db.set(("early", ROWS - 1), "new")
+    await outlast_history(site, db)
+    await db.set(("late", ROWS - 1), "new")
+
+    assert quiet.version is None
+    assert await values(late, ROWS + 1) == [*range(ROWS), "new"]
+    assert await values(quiet, ROWS) == [*range(ROWS)]
+    for _ in range(2):
+        with pytest.raises(kvorum.HistoryGoneError, match="too slowly"):
+            await values(early, ROWS)
+
+
+@pytest.mark.parametrize(("keys", "size"), [(read_ahead.HELD_EVENTS, 1), (1, read_ahead.HELD_BYTES)])
+@simulated
+async def test_full_watch_stops_asking_and_reports_the_gap_after_its_changes(site, calls, keys, size):
+    """By the number of its changes, or by their size."""
+    db = site.connect("web")
+    changes = db.watch("k")
+    await db.set_many({("k", number): "x" * size for number in range(keys)})
+    await asyncio.sleep(0.5)
+    await db.set("k", "missed")
+    await outlast_history(site, db)
+
+    assert len(calls) == 1
+    assert await values(changes, keys) == ["x" * size] * keys
+    with pytest.raises(kvorum.HistoryGoneError):
+        await changes.next(30)
+
+
+@simulated
+async def test_unread_watch_asks_as_often_as_one_that_waits(site, calls):
+    """A polled watch asks only for its polls."""
+    db = site.connect("web")
+    version = await db.client.get_read_version()
+    polled = db.client.watch(from_version=version)
+    await polled.poll([WatchRange(b"p")], version, 0)
+    assert len(calls) == 1
+
+    async with db.watch("unread"), db.watch("read") as changes:
+        with pytest.raises(TimeoutError):
+            await changes.next(2.7)
+    asked = collections.Counter(ranges[0].begin_key for ranges in calls)
+    assert asked == {b"p": 1, db.space.pack("unread"): 3, db.space.pack("read"): 3}
+
+
+@pytest.mark.parametrize("outage", [False, True])
+@simulated
+async def test_dropped_watches_end(site, calls, outage):
+    """Also one amid its present values."""
+    db = site.connect("web")
+    await db.set_many({("k", number): number for number in range(ROWS)})
+    watches = [db.watch("k"), await db.watch("k", initial=True).__aenter__()]
+    await asyncio.sleep(0.5)
+    assert len(calls) == 2
+    if outage:
+        site.stop()
+        await asyncio.sleep(0.5)
+
+    watches.clear()
+    collect_garbage()
+    calls.clear()
+    if outage:
+        await site.start()
+    await asyncio.sleep(3)
+    assert calls == []
+
+
+@simulated
+async def test_closing_the_database_ends_the_attempts_of_an_unread_watch(site):
+    """The next read says so."""
+    db = site.connect("web")
+    changes = await db.watch().__aenter__()
+    site.stop()
+    await asyncio.sleep(1)
+    (attempts,) = [task for task in asyncio.all_tasks() if task.get_name() == "kvorum client watch"]
+    await db.close()
+
+    assert attempts.done()
+    with pytest.raises(kvorum.ClientClosedError):
+        await changes.next(30)
+
+
+@simulated
+async def test_failed_start_that_nobody_waited_for_is_tried_again(site):
+    """The first read comes after the outage."""
+    async with site.connect("writer") as writer:
+        version = await writer.client.get_read_version()
+    site.stop()
+    changes = site.connect("web").watch(from_version=version)
+    await asyncio.sleep(20)
+    await site.start()
+
+    with pytest.raises(TimeoutError, match="no change"):
+        await changes.next(0)
