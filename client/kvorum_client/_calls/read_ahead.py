@@ -9,20 +9,46 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from contextvars import Context
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client._connections.connection import look_at
 from kvorum_client.errors import HistoryGoneError, KvorumError
 
 if TYPE_CHECKING:
     from kvorum_client._calls.calls import Caller
-    from kvorum_client._calls.watch import WatchCalls
 
 HELD_EVENTS: Final = 100
 HELD_BYTES: Final = 64 * 1024
 """A watch that holds so much for its next read makes no further call."""
 
 NO_CHANGE: Final = "no change has arrived in time; the watch is still open"
+
+
+class Calls(Protocol):
+    """The calls of one watch; see `watch.WatchCalls`."""
+
+    loop: asyncio.AbstractEventLoop
+    position: int | None
+    reply: asyncio.Future[Any] | None
+    closed: bool
+
+    async def begin(self) -> int | None:
+        """Wait until the position is known."""
+
+    def ask(self) -> None:
+        """Send the next call, if the connection still stands."""
+
+    async def next_reply(self) -> Any:
+        """A good reply from whichever node gives one."""
+
+    def accept(self, answer: Any) -> list[Any]:
+        """Move the position behind a good reply, and give its new events."""
+
+    def hang_up(self) -> None:
+        """Abandon the request in flight."""
+
+    def move_to(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Go on where the client does."""
 
 
 class Backlog:
@@ -57,7 +83,7 @@ class Backlog:
 class ReadAhead:
     """See the module text. Callbacks and tasks get empty contexts: a context variable may refer to the watch."""
 
-    def __init__(self, caller: Caller, calls: WatchCalls) -> None:
+    def __init__(self, caller: Caller, calls: Calls) -> None:
         self._caller = caller
         self._calls = calls
         self._placement = caller.nodes.placements[False]
