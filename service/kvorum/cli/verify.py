@@ -62,11 +62,13 @@ def _read_page(node: Node) -> dict[str, Any] | AdminError:
     return page if page.get("cluster_id") else AdminError(str(page.get("reason", "it belongs to no cluster yet")))
 
 
-async def _hashes_at(nodes: Sequence[Node], index: int) -> list[str | AdminError | None]:
+async def _hashes_at(nodes: Sequence[Node], index: int, *, shows_progress: bool) -> list[str | AdminError | None]:
     """The answer of each node; see `HashRequest.run`."""
     requests, is_futile = [HashRequest(node, index) for node in nodes], asyncio.Event()
     runs = {request: asyncio.create_task(request.run(is_futile)) for request in requests}
-    tasks = [*runs.values(), asyncio.create_task(_show_progress(runs))]
+    tasks = [*runs.values()]
+    if shows_progress:
+        tasks.append(asyncio.create_task(_show_progress(runs)))
     try:
         return await asyncio.gather(*runs.values())
     finally:
@@ -93,7 +95,7 @@ async def _show_progress(runs: Mapping[HashRequest, asyncio.Task[Any]]) -> None:
             await asyncio.sleep(DRAW_S)
 
 
-async def compare(nodes: Sequence[Node]) -> Verdict:
+async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verdict:
     """
     Compare the hashes of all nodes at one applied index. Repeat this while new writes get in the way.
 
@@ -115,7 +117,7 @@ async def compare(nodes: Sequence[Node]) -> Verdict:
         if seen is not None and applied > seen[1]:
             # Writes go on, so the nodes will be past the current index when they are asked: choose a later one.
             applied += int((applied - seen[1]) / (now - seen[0]) * LEAD_S) + 1
-        nodes, hashes = _sort_out(nodes, await _hashes_at(nodes, applied), not_asked)
+        nodes, hashes = _sort_out(nodes, await _hashes_at(nodes, applied, shows_progress=shows_progress), not_asked)
         states = {endpoint: state_hash for endpoint, state_hash in hashes.items() if state_hash is not None}
         if len(states) == len(hashes):
             return Verdict(applied, states, not_asked)
@@ -160,7 +162,8 @@ async def verify(target: Target) -> int:
     if problem := two_leaders({node.endpoint: node.answer for node in nodes}):
         raise KvorumError(problem)
     warn_of_former_members(nodes)
-    verdict = await compare(nodes)
+    # `2>&1` and `kubectl exec -t` would mix the progress into the JSON.
+    verdict = await compare(nodes, shows_progress=not target.json)
     if target.json:
         print_json(
             {

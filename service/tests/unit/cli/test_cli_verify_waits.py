@@ -7,7 +7,7 @@ from itertools import count
 
 import pytest
 
-from kvorum.cli import hash_request
+from kvorum.cli import hash_request, progress, verify
 from kvorum.cli.nodes import Node
 from kvorum.cli.verify import compare
 from kvorum.observe import long_answers
@@ -41,8 +41,9 @@ class SlowHash:
             self.ended.set()
         return index, "abc"
 
-    def verify(self):
-        return asyncio.create_task(compare([Node("a:1", 0, (f"127.0.0.1:{self.server.port}",), KvorumError(""))]))
+    def verify(self, **options):
+        node = Node("a:1", 0, (f"127.0.0.1:{self.server.port}",), KvorumError(""))
+        return asyncio.create_task(compare([node], **options))
 
 
 @pytest.fixture
@@ -76,6 +77,19 @@ async def test_verify_outlasts_its_limit_while_the_node_advances(node, monkeypat
         await asyncio.wait([verifying], timeout=0.005)
     node.may_end.set()
     assert (await verifying).hashes == {"a:1": "abc"}
+
+
+@pytest.mark.parametrize("shows_progress", [True, False], ids=["text", "json"])
+async def test_progress_stays_out_of_json(node, monkeypatch, capsys, shows_progress) -> None:
+    """A script may parse both streams together."""
+    monkeypatch.setattr(progress, "LINE_S", 0)
+    monkeypatch.setattr(verify, "DRAW_S", 0)
+    verifying = node.verify(shows_progress=shows_progress)
+    while node.now < 3 * hash_request.STALL_S and not verifying.done():
+        await asyncio.wait([verifying], timeout=0.005)
+    node.may_end.set()
+    await verifying
+    assert ("hashing" in capsys.readouterr().err) == shows_progress
 
 
 async def test_verify_names_a_hash_that_stands_still_and_blames_no_endpoint(node) -> None:
