@@ -532,7 +532,7 @@ class Node:
         try:
             must_not_be_stopped(self.engine)
         except StorageFailedError as error:
-            if self.damage.report_if_damage(error):
+            if self.damage.report_if_damage(error) and self.damage.gains_by_giving_up:
                 self.consensus.applier.flush_now()  # it fails too, and the applier acts on that
 
     def _end_if_store_stays_stopped(self) -> None:

@@ -16,7 +16,7 @@ from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
 from kvorum.core.errors import REBUILD, StorageFailedError
 from kvorum.integrity.mark import UNKNOWN_CAUSE, decode_mark, encode_mark
 from kvorum.observe.metrics import Metric, gauge
-from kvorum.storage.faults import damage_behind
+from kvorum.storage.faults import damage_behind, is_like_an_outage
 from kvorum.storage.layout import DAMAGE_MARK, STORE_NAME
 
 if TYPE_CHECKING:
@@ -132,6 +132,12 @@ class Damage:
             return False
         return any(finding.may_be_in_table or finding is _UNREAD_MARK for finding in self._findings.values())
 
+    @property
+    def gains_by_giving_up(self) -> bool:
+        """Whether peers or a restart can replace a store that takes no writes. Otherwise its reads are all there is."""
+        only_reads_failed = all(finding.fault == Fault.READ for finding in self._findings.values())
+        return self._member.can_leave_work_to_peers or only_reads_failed
+
     def report_if_damage(self, error: BaseException) -> bool:
         """Mark the node if damage has caused an error; returns whether it has."""
         if (finding := damage_behind(error)) is None:
@@ -156,8 +162,7 @@ class Damage:
         if (finding := damage_behind(error)) is None:
             raise error
         self._mark(finding)
-        restart_was_in_vain = any(each.fault == Fault.READ for each in self._inherited)
-        restart_may_help = finding.fault == Fault.READ and not restart_was_in_vain
+        restart_may_help = is_like_an_outage(finding) and not self._inherited
         if restart_may_help or not self._member.can_leave_work_to_peers:
             raise with_advice(error, REBUILD) from error
         self._stuck_by = self._findings[finding.fault, finding.file]

@@ -30,6 +30,12 @@ def damage_behind(error: BaseException) -> Finding | None:
     return finding_in(str(error)) if type(error) is Exception else None
 
 
+def is_like_an_outage(finding: Finding) -> bool:
+    """Whether a read has failed, and the file system has not blamed its own structures."""
+    broken_structures = tuple(map(os.strerror, UNREADABLE - {errno.EIO}))
+    return finding.fault == Fault.READ and not finding.cause.endswith(broken_structures)
+
+
 def rocksdb_failure(status: str, message: str) -> StorageFailedError:
     """The error for a status of RocksDB, with this message."""
     finding, text = finding_in(status), explained(message)

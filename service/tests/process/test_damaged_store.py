@@ -135,6 +135,23 @@ async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
 
 
 @pytest.mark.extended
+async def test_only_node_serves_reads_after_a_compaction_has_met_damage(make_cluster):
+    """Until the next write, the intact values can still be saved."""
+    cluster = make_cluster(1).alone()
+    node = await cluster.serve()
+    await fill(cluster)
+    flip_value(cluster.data_directory(0), 550)
+
+    with pytest.raises(HTTPError, match="503"):
+        await ask(node, "reclaim", timeout_s=50)
+    noticed_at = node.page()["uptime_seconds"]
+    await eventually(lambda: not node.running or node.page()["uptime_seconds"] > noticed_at + 2, "further ticks")
+
+    assert (await node.call(get(key_of(3)))).value == value_of(3)
+    assert is_damaged(node)
+
+
+@pytest.mark.extended
 async def test_search_for_queues_marks_the_damage_that_it_meets(make_cluster):
     """The first scrape begins that search."""
     cluster = make_cluster()

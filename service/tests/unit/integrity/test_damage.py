@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import os
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -122,6 +123,17 @@ def test_stuck_node_ends_its_process_once_the_read_error_has_passed(node):
         node.later()
     node.restart()
     assert node.damage.condition == Condition.SOUND
+
+
+@pytest.mark.parametrize(("code", "mark"), [(errno.EBADMSG, ""), (errno.EIO, "a cause that 0.10.0 has noted")])
+def test_node_keeps_its_vote_where_a_restart_promises_nothing(node, code, mark):
+    """The file system is broken, or the damage has outlasted a restart."""
+    if mark:
+        node.mark.write_text(mark)
+        node.restart()
+    status = f"IO error: While pread offset 7 len 9: {node.path / node.table}: {os.strerror(code)}"
+    node.damage.get_stuck(Exception(status))
+    assert node.damage.condition == Condition.STUCK
 
 
 @pytest.mark.parametrize(("fault", "outcome"), [(Fault.READ, Condition.SOUND), (Fault.CHECKSUM, Condition.DAMAGED)])
