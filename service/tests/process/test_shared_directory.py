@@ -495,7 +495,7 @@ def test_reads_go_on_while_the_disk_is_full(tmp_path):
             until(lambda: node._node.consensus.standing.has_space == enough)
 
         space(False)
-        node._soon(lambda: node._node.consensus.standing.fall_silent(Silence.SYNC_HANGS))  # as a full log soon does
+        node._soon(lambda: node._node.consensus.standing.fall_silent(Silence.SYNC_HANGS))  # a read needs no sync
         until(lambda: node._node.consensus.standing.log_hangs)
         assert db.count() == 2
         assert db.run(lambda tr: (tr.get("k"), tr.items())) == (1, [("k", 1), ("long", 2)])
