@@ -69,6 +69,9 @@ class ScriptedNode:
         return self.names().count(method)
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._server is None or not self._server.is_serving():  # it was accepted just before `stop`
+            writer.transport.abort()
+            return
         if len(self.connections) >= self.connections_max:
             self.refused += 1
             writer.transport.abort()
