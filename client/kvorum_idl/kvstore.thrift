@@ -781,6 +781,7 @@ struct GetStatusResponse {
   61: optional bool turned_away,
   62: optional string store_full,
   64: optional bool has_spare_room,
+  65: optional bool is_anonymous,
 }
 
 /**

@@ -58,6 +58,8 @@ class Address:
     """Whether a call was refused or lost since the last status."""
     has_spare_room: bool = False
     """As the latest status says. Nodes before 0.10.0 offer none."""
+    adds_no_login: bool = False
+    """Whether the latest greeting has reached its node without credentials. Nodes before 0.11.0 don't tell."""
     asking: bool = False
     answers: bool = False
     """Whether the latest question that has ended was answered."""

@@ -217,7 +217,7 @@ class Topology:
     def refused_login(self, endpoint: str, now: float, *, is_anonymous: bool) -> bool:
         """A node knew no user here; whether to return to the given addresses, where a tunnel may add the login."""
         address = self.addresses.get(endpoint)
-        may_be_tunnels = {name for name, each in self.addresses.items() if each.given} - {*self.members.values()}
+        may_be_tunnels = self._may_add_login(is_anonymous=is_anonymous)
         if address is None or not may_be_tunnels:
             return False
         if address.given:
@@ -228,6 +228,11 @@ class Topology:
         elif may_be_tunnels & {*self._usable(now)}:
             address.shun(now)
         return now < address.shunned_until
+
+    def _may_add_login(self, *, is_anonymous: bool) -> set[str]:
+        """The given addresses at which the program may have more rights than at the members' own addresses."""
+        given = {name for name, each in self.addresses.items() if each.given} - {*self.members.values()}
+        return {name for name in given if not (is_anonymous and self.addresses[name].adds_no_login)}
 
     def _is_served_directly(self) -> bool:
         """Whether the program has shown that it can work without a tunnel's login."""

@@ -131,6 +131,7 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
             status["witness_mark"] = edge.routing.witnesses.own_mark() or None
         status["store_full"] = edge.store_full() if edge.store_full else None
         status["has_spare_room"] = edge.spare_room.is_offered
+        status["is_anonymous"] = not self.connection.caller.proofs
         if request.gives_way:
             edge.spare_room.add(self.connection)
         self.connection.pipeline.flow.backs_off |= bool(request.backs_off)
