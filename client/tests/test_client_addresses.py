@@ -13,6 +13,7 @@ import trustme
 
 import kvorum_idl
 from kvorum_client import KvorumClient, Tls, Token, UnavailableError
+from kvorum_client._base.times import QUESTION_S
 from kvorum_client._connections import connection
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.tls import connect_tls
@@ -151,6 +152,7 @@ class Service:
             transport.abort()
             raise
         opened.refusal = lambda _: None  # as `connect_tls` marks it
+        self.shook_hands_at = now()
         return transport, opened
 
     async def fail_over(self, target, handshake_s):
@@ -170,6 +172,42 @@ async def test_dropped_client_needs_one_slow_handshake(nodes, call):
         if call != "none":
             await (client.set(b"k", b"v") if call == "write" else client.renew_lease(7))
         await asyncio.sleep(10)
+
+    assert service.dials == ["service"]
+
+
+@pytest.mark.parametrize("handshake_s", [0.5, 0.8, 1.2, 3])
+async def test_renewals_go_first_on_the_new_connection(nodes, handshake_s):
+    """Behind the writes, they would wait for a second handshake."""
+    service = Service(nodes)
+    async with KvorumClient(["service:1"], connector=service.connect) as client:
+        await client.set(b"k", b"v")
+        await service.fail_over(nodes[2], handshake_s)
+        await asyncio.gather(client.set(b"k", b"v"), client.renew_lease(7), client.renew_lease(8))
+
+    assert [name for name in nodes[2].names() if name != "getStatus"] == ["renewLease", "renewLease", "setKey"]
+
+
+async def test_renewal_does_not_pause_while_its_handshake_ends(nodes):
+    """The handshake ends just after the first wait for it."""
+    service = Service(nodes)
+    async with KvorumClient(["service:1"], connector=service.connect) as client:
+        await client.set(b"k", b"v")
+        await service.fail_over(nodes[2], handshake_s=QUESTION_S + 0.002)
+        await client.renew_lease(7)
+
+        assert now() == pytest.approx(service.shook_hands_at, abs=0.001)
+
+
+async def test_slow_greeting_after_a_handshake_causes_no_dials_to_the_members(nodes):
+    """The handshake has shown that a node is there."""
+    service = Service(nodes)
+    status = nodes[2].scripts["getStatus"]
+    nodes[2].on("getStatus", lambda _: asyncio.sleep(0.7, status))
+    async with KvorumClient(["service:1"], connector=service.connect) as client:
+        await client.set(b"k", b"v")
+        await service.fail_over(nodes[2], handshake_s=0.2)
+        await client.renew_lease(7, attempt_s=0.5)
 
     assert service.dials == ["service"]
 

@@ -567,7 +567,10 @@ class Caller:
         """Every node is tried once before the next pause, so only the time needs a bound."""
         if failed.endpoints and self.nodes.all_tried(failed.endpoints):
             failed.endpoints.clear()
-            await self._pause(failed, deadline)
+            if kind is CallKind.RENEWAL and all(pool.awaits_handshake for pool in self.nodes.pools.values()):
+                await asyncio.sleep(0)  # the calls that failed with this one must still find the dial unclaimed
+            else:
+                await self._pause(failed, deadline)
         again = failed.latest is not None
         return await self._choose(kind, failed.endpoints, deadline, prefer_leader=prefer_leader, again=again)
 

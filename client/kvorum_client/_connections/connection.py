@@ -203,6 +203,12 @@ class Connection(asyncio.Protocol):
         return self.is_free and self.is_known()
 
     @property
+    def only_renews(self) -> bool:
+        """Whether the loop has it, and a call would wait behind none of the program's calls but renewals."""
+        names = (call.method.name for call in self._calls if call.sequence != _OWN)
+        return not (self.retired or self.lent) and all(name == "renewLease" for name in names)
+
+    @property
     def is_uploading(self) -> bool:
         """Whether the first request in line is so large that it may still be on its way."""
         return bool(self._calls) and self._calls[0].size > LARGE_BYTES

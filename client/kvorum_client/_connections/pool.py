@@ -126,8 +126,19 @@ class NodePool:
 
     @property
     def has_reached(self) -> bool:
-        """Whether a connection for calls stands, or a dial has reached a node and has only outlasted its caller."""
-        return bool(self.connections or self._dialler.left)
+        """Whether a connection for calls stands, or its dial is past the TLS handshake or has outlasted its caller."""
+        ungreeted = (each for each in self._private if type(each) is Connection and not (each.greeted or each.retired))
+        return bool(self.connections or self._dialler.left) or any(each.refusal is not None for each in ungreeted)
+
+    @property
+    def _is_rushed(self) -> bool:
+        """Whether all clients of a node that has ended may be dialling this address."""
+        return asyncio.get_running_loop().time() < self.address.rush_until
+
+    @property
+    def awaits_handshake(self) -> bool:
+        """Whether the next attempt would only go on waiting for a dial that is expected to be slow."""
+        return self._is_rushed and self.has_reached and not self.connections
 
     @property
     def connections(self) -> int:
@@ -174,8 +185,11 @@ class NodePool:
         if self.connections:
             self._grow()
             await self._wait_for_change(deadline)
-        else:
-            await self.open(deadline)
+            return
+        was_rushed = self._is_rushed
+        await self.open(deadline)
+        if was_rushed:
+            await asyncio.sleep(0)  # renewals go first, or they would need a second slow handshake
 
     def _lacks_connection(self) -> bool:
         return not self.connections and not self._ended
@@ -220,8 +234,8 @@ class NodePool:
         """
         attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
         if self._open_reserved() is None:
-            if attempt.begun < self.address.rush_until:
-                await self.open(attempt)
+            if shared := await self._share_in_rush(attempt):
+                return shared
             if self._idle() is None or self.connections > 2:
                 self._begin_to_reserve(attempt.begun)
             while (idle := self._idle()) is None and self._reserving is not None and not self._reserve_after:
@@ -229,6 +243,13 @@ class NodePool:
             if idle is not None:
                 return idle
         return self._open_reserved() or await self.acquire(attempt)
+
+    async def _share_in_rush(self, attempt: Deadline) -> Connection | None:
+        """While all clients of a node dial at once, renewals wait for the dial of the other calls."""
+        if not self._is_rushed:
+            return None
+        await self.open(attempt)
+        return next((each for each in self._connections if each.only_renews), None)
 
     def _open_reserved(self) -> Connection | None:
         return None if self._reserved is None or self._reserved.retired else self._reserved
