@@ -91,6 +91,10 @@ class FleetCluster(Kvorum):
         """For the benchmark's own process, which knows all nodes."""
         return kvorum.connect(self._direct_url)
 
+    def connect_to(self, endpoint: str) -> kvorum.Database:
+        """Like `connect`, with the address of one node."""
+        return kvorum.connect(self._direct_url.replace(",".join(self.endpoints), endpoint))
+
     def kill(self, endpoint: str) -> None:
         """End one node without a warning."""
         self.nodes[self.endpoints.index(endpoint)].kill()

@@ -6,18 +6,29 @@ import random
 import shutil
 import statistics
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from functools import partial
 from multiprocessing.process import BaseProcess
-from typing import Any
+from typing import Any, Final, NamedTuple
 
 import kvorum
 from bench.clusters import BenchError, Redis
-from bench.fleet_cluster import Meter
-from bench.fleet_crowd import PATIENCE_S, PROCESSES, Program, Row, quantile_ms
+from bench.fleet_cluster import FleetCluster, Meter
+from bench.fleet_crowd import PATIENCE_S, PROCESSES, Note, Program, Row, no_error, quantile_ms
+from bench.fleet_turns import Turns
 from bench.runner import Ratio, alternate
 from bench.verdicts import Verdict, at_least, at_most
 from kvorum_client.tasks.worker import Settings, work
+
+FAILOVER_PROGRAMS_MAX: Final = 300
+FAILOVER_CPU_S: Final = 1.5
+"""The crowd of a failover is as large as this much CPU time allows, at one new connection for each program."""
+HANDSHAKES_MAX: Final = 4
+"""For a program's failover: its calls, its watches, and the own addresses of the two other members."""
+RETURN_S: Final = 5
+"""A lock with the default ttl has at least 6.6 s left. The rest is for the election and the renewal."""
+SAMPLE_CONNECTIONS: Final = 60
 
 # --- watches ---
 
@@ -84,9 +95,29 @@ async def _serve(program: Program) -> None:
         await asyncio.gather(_watch_news(program), write())
 
 
+def _connection_cpu_s(cluster: FleetCluster) -> tuple[float, float]:
+    """The CPU time of a node and of a new client for a handshake, a login and a first call."""
+    leader = cluster.leader
+    place = cluster.endpoints.index(leader)
+    node_before, client_before = cluster.cpu_seconds()[place], time.process_time()
+    for _ in range(SAMPLE_CONNECTIONS):
+        with cluster.connect_to(leader) as db:
+            db.get("news")
+    node_s, client_s = cluster.cpu_seconds()[place] - node_before, time.process_time() - client_before
+    return node_s / SAMPLE_CONNECTIONS, client_s / SAMPLE_CONNECTIONS
+
+
 def failover(row: Row) -> Iterator[Verdict]:
-    """300 programs each hold a lock, watch a key and write every 2 s, and the leader dies (chart)."""
-    cluster, count = row.start(chart=True), row.size(300)
+    """Up to 300 programs each hold a lock, watch a key and write every 2 s, and the leader dies (chart)."""
+    cluster = row.start(chart=True)
+    node_s, client_s = _connection_cpu_s(cluster)
+    count = row.size(min(FAILOVER_PROGRAMS_MAX, round(FAILOVER_CPU_S / (node_s + client_s))))
+    row.figures |= {
+        "a node's CPU time for a new connection, ms": 1000 * node_s,
+        "a client's CPU time for a new connection, ms": 1000 * client_s,
+        "programs": count,
+        "programs that a node's core takes back in time, computed": int(RETURN_S / (HANDSHAKES_MAX * node_s)),
+    }
     handshakes = partial(cluster.total, "kvorum_tls_handshakes_total")
     db, before = row.enter_context(cluster.connect()), handshakes()
     crowd = row.crowd(_serve, count)
@@ -101,7 +132,7 @@ def failover(row: Row) -> Iterator[Verdict]:
     told = crowd.notes("told")
     yield at_least("watchers told of a change", len(told), count)
     yield at_most("ms from the kill until the last was told", quantile_ms(told, 1), 4000)
-    yield at_most("handshakes for a program's failover", (handshakes() - before) / count, 4)
+    yield at_most("handshakes for a program's failover", (handshakes() - before) / count, HANDSHAKES_MAX)
     yield crowd.unharmed("locks, watches and writes")
     row.figures["longest write, ms"] = quantile_ms(crowd.notes("write", killed_at), 1)
 
@@ -118,21 +149,35 @@ async def _contend(program: Program) -> None:
         await program.timed("commit", program.db.run(sell))
 
 
+class _Contest(NamedTuple):
+    commits: list[Note]
+    meter: Meter
+
+    def rate(self) -> float:
+        return len(self.commits) / self.meter.seconds
+
+
 def hot_key(row: Row) -> Iterator[Verdict]:
-    """10, then 100 programs read and write one key in transactions, without a pause."""
-    cluster, rates = row.start(), []
-    for count in (row.size(10), row.size(100)):
+    """10 and 100 programs, in turns, read and write one key in transactions, without a pause."""
+    cluster, few, many = row.start(), row.size(10), row.size(100)
+    errors: dict[int, Counter[str]] = {few: Counter(), many: Counter()}
+
+    def contest(count: int, windows: float, _base: float = 0) -> _Contest:
         with row.crowd(_contend, count) as crowd:
             crowd.go()
             time.sleep(row.seconds / 10)
-            meter = Meter(cluster).stop(row.seconds / 2)
-            commits = crowd.notes("commit", meter.begin, meter.end)
-            rates.append(len(commits) / meter.seconds)
-            row.figures[f"commits/s of {count} programs"] = rates[-1]
-            yield crowd.unharmed(f"{count} programs")
-    row.figures["programs without a commit"] = count - len({note.program for note in commits})
+            meter = Meter(cluster).stop(windows * row.seconds)
+            errors[count] += crowd.errors()
+            return _Contest(crowd.notes("commit", meter.begin, meter.end), meter)
+
+    turns = Turns(lambda: contest(few, 0.1).rate(), [partial(contest, many, windows) for windows in (0.2, 0.2, 0.5)])
+    for count, rates in ((few, turns.bases), (many, map(_Contest.rate, turns.results))):
+        row.figures[f"commits/s of {count} programs"] = [round(rate) for rate in rates]
+        yield no_error(f"{count} programs", errors[count])
+    commits, meter = turns.results[-1]
+    row.figures["programs without a commit"] = many - len({note.program for note in commits})
     row.figures["longest transaction, ms"] = quantile_ms(commits, 1)
-    yield at_least("commits/s of many programs ÷ of few", rates[0] and rates[1] / rates[0], 0.5)
+    yield at_least("commits/s of many programs ÷ of few", turns.ratio(_Contest.rate).median, 0.5)
     yield at_most("requests for a commit", meter.requests_for_each(len(commits)), 20)
 
 

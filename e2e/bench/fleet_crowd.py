@@ -47,6 +47,11 @@ def quantile_ms(notes: Iterable[Note], share: float) -> float:
     return 1000 * times[math.ceil(share * len(times)) - 1]
 
 
+def no_error(who: str, errors: Counter[str]) -> Verdict:
+    """Judge the errors of one or more crowds."""
+    return Verdict(f"no error for {who}", not errors, str(errors.most_common(3) or "none"))
+
+
 @dataclass
 class Program:
     """What the code of one program is given."""
@@ -153,8 +158,7 @@ class Crowd(contextlib.ExitStack):
 
     def unharmed(self, who: str) -> Verdict:
         """No call has failed, and no program has died, as by the loss of its lock."""
-        errors = self.errors()
-        return Verdict(f"no error for {who}", not errors, str(errors.most_common(3) or "none"))
+        return no_error(who, self.errors())
 
 
 class Row(contextlib.ExitStack):

@@ -4,14 +4,16 @@ import asyncio
 import itertools
 import math
 import random
+import statistics
 import time
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from bench.clusters import BenchError
-from bench.fleet_crowd import Crowd, Note, Program, Row, quantile_ms
+from bench.fleet_crowd import Crowd, Note, Program, Row, no_error, quantile_ms
+from bench.fleet_turns import Turns
 from bench.verdicts import Verdict, at_least, at_most
 from kvorum_client._connections.wire import MessageScanner, Method, new_struct
 
@@ -21,6 +23,36 @@ BYSTANDERS: Final = 5
 Call = Callable[[], Awaitable[Any]]
 """A bundle of calls returns the share of them that succeeded. A single call returns None."""
 Load = Callable[[Program], Awaitable[Call]]
+
+
+class Plan(NamedTuple):
+    """The times of one flood, in windows."""
+
+    lead_in: float
+    counted: float
+    calm: float = 0
+    """Half of the capacity is offered for so long afterwards."""
+    backlog: float = 0
+    """The flood begins with the calls that would have piled up in this time."""
+
+
+SHEDDING: Final = (*[Plan(lead_in=1, counted=0.3)] * 2, Plan(lead_in=1, counted=1, calm=1.2))
+"""For the Python client, which begins to shed load only after seconds."""
+QUEUEING: Final = (*[Plan(lead_in=0.1, counted=0.15, backlog=1)] * 6, Plan(lead_in=0.1, counted=1, backlog=1))
+"""For clients that never back off. By default, the last flood is longer than a lease."""
+
+
+class Flood(NamedTuple):
+    """What happened in one flood."""
+
+    begin: float
+    end: float
+    offered_share: float
+    """Of the capacity by which the flood was sized."""
+    done_per_s: float
+    in_time_per_s: float
+    recovery_s: float | None
+    errors: Counter[str]
 
 
 # --- loads ---
@@ -126,12 +158,14 @@ async def _closed_loop(load: Load, at_once: int, program: Program) -> None:
     await asyncio.gather(*(repeat() for _ in range(at_once)))
 
 
-async def _open_loop(load: Load, phases: list[tuple[float, float]], program: Program) -> None:
+async def _open_loop(load: Load, backlog: int, phases: list[tuple[float, float]], program: Program) -> None:
     """Begin calls at the rate of each phase, however many are under way. A call's time counts from when it was due."""
     call = await load(program)
     await program.ready()
     end = time.monotonic()
     async with asyncio.TaskGroup() as calls:
+        for _ in range(backlog):
+            calls.create_task(program.timed("done", call()))
         for rate, seconds in phases:
             due, end = end + random.random() / rate, end + seconds
             while due < end:
@@ -167,37 +201,63 @@ def _kept_locks(holders: Crowd) -> Verdict:
 def _capacity(row: Row, load: Load, at_once: int) -> float:
     with row.crowd(partial(_closed_loop, load, at_once), 3) as crowd:
         crowd.go()
-        begin, seconds = time.monotonic() + row.seconds / 10, 0.4 * row.seconds
-        time.sleep(row.seconds / 2)
+        begin, seconds = time.monotonic() + row.seconds / 10, 0.15 * row.seconds
+        time.sleep(row.seconds / 10 + seconds)
         if not (done := _successes(crowd.notes("done", begin, begin + seconds))):
             raise BenchError(f"no call succeeded while the capacity was measured: {crowd.errors()}")
         return done / seconds
 
 
-def _twice_the_capacity(row: Row, load: Load, at_once: int, bundle: int = 1) -> Iterator[Verdict]:
-    """Offer it for two windows, and then half of the capacity. Shares of the capacity are of the second window."""
+def _flood(row: Row, load: Load, plan: Plan, capacity: float) -> Flood:
+    """Offer twice the capacity. The calls that are still open at the end go away with their programs."""
+    count, counted_s, calm_s = row.size(100), plan.counted * row.seconds, math.ceil(plan.calm * row.seconds)
+    flood_s = plan.lead_in * row.seconds + counted_s
+    backlog = round(plan.backlog * row.seconds * capacity / count)
+    phases = [(2 * capacity / count, flood_s), (capacity / 2 / count, calm_s)]
+    with row.crowd(partial(_open_loop, load, backlog, phases), count, nice=5) as crowd:
+        begin = time.monotonic()
+        end, first_window_s = begin + flood_s, min(flood_s, row.seconds)
+        crowd.go()
+        time.sleep(flood_s)
+        recovery = None
+        if calm_s:
+            time.sleep(calm_s + IN_TIME_S)
+            recovery = recovery_s(crowd.notes("offered"), crowd.notes("done", end), end, calm_s)
+        done = crowd.notes("done", end - counted_s, end)
+        return Flood(
+            begin=begin,
+            end=end,
+            offered_share=len(crowd.notes("offered", begin, begin + first_window_s)) / (capacity * first_window_s),
+            done_per_s=_successes(done) / counted_s,
+            in_time_per_s=_successes(done, IN_TIME_S) / counted_s,
+            recovery_s=recovery,
+            errors=crowd.errors(),
+        )
+
+
+def _twice_the_capacity(
+    row: Row, load: Load, at_once: int, plans: tuple[Plan, ...], bundle: int = 1
+) -> Iterator[Verdict]:
+    """Measure the capacity and the floods in turns. A share of the capacity is the median over the floods."""
     row.enter_context(row.cluster.on_own_core())
     holders, light = row.crowd(_hold_lock, BYSTANDERS), row.crowd(_call_lightly, BYSTANDERS)
-    capacity, count, window_s = _capacity(row, load, at_once), row.size(100), row.seconds
-    calm_s = math.ceil(1.2 * window_s)
-    phases = [(2 * capacity / count, 2 * window_s), (capacity / 2 / count, calm_s)]
-    with row.crowd(partial(_open_loop, load, phases), count, nice=5) as crowd:
-        term, begin = row.cluster.term(), time.monotonic()
-        middle, calm = begin + window_s, begin + 2 * window_s
-        crowd.go()
-        time.sleep(2 * window_s + calm_s + IN_TIME_S)
-        done, fits = crowd.notes("done", middle, calm), capacity * window_s
-        beside = [note for note in light.notes("read") + light.notes("write") if begin <= note.began < calm]
-        row.figures |= {
-            "capacity, calls/s": capacity * bundle,
-            "share done": _successes(done) / fits,
-            "share done in time": _successes(done, IN_TIME_S) / fits,
-            "recovery, s": recovery_s(crowd.notes("offered"), crowd.notes("done", calm), calm, calm_s),
-            "light calls' p99, ms": quantile_ms(beside, 0.99),
-            "errors of the load": dict(crowd.errors()),
-        }
-        yield at_least("load offered ÷ capacity", len(crowd.notes("offered", begin, middle)) / fits, 1.8)
-        yield at_most("load done ÷ capacity (more would be no overload)", row.figures["share done"], 1.7)
+    term = row.cluster.term()
+    turns = Turns(partial(_capacity, row, load, at_once), [partial(_flood, row, load, plan) for plan in plans])
+    floods, light_calls = turns.results, light.notes("read") + light.notes("write")
+    beside = [note for flood in floods for note in light_calls if flood.begin <= note.began < flood.end]
+    row.figures |= {
+        "capacity, calls/s": statistics.median(turns.bases) * bundle,
+        "each capacity, calls/s": [round(rate * bundle) for rate in turns.bases],
+        "done in each flood, calls/s": [round(flood.done_per_s * bundle) for flood in floods],
+        "share done": turns.ratio(lambda flood: flood.done_per_s).median,
+        "light calls' p99, ms": quantile_ms(beside, 0.99),
+        "errors of the load": dict(sum((flood.errors for flood in floods), Counter())),
+    }
+    if plans is SHEDDING:  # behind a backlog, no call is in time
+        row.figures["share done in time"] = turns.ratio(lambda flood: flood.in_time_per_s).median
+        row.figures["recovery, s"] = floods[-1].recovery_s
+    yield at_least("load offered ÷ capacity", statistics.median(flood.offered_share for flood in floods), 1.8)
+    yield at_most("load done ÷ capacity (more would be no overload)", row.figures["share done"], 1.7)
     yield _kept_locks(holders)
     yield at_most("elections", row.cluster.term() - term, 0)
     yield light.unharmed("light programs")
@@ -213,7 +273,7 @@ def _judged(row: Row, judge: Callable[[str, float, float], Verdict], figure: str
 def overload(row: Row) -> Iterator[Verdict]:
     """100 programs offer twice as many writes of 100 keys as fit."""
     row.start()
-    yield from _twice_the_capacity(row, _hundred_keys, 16)
+    yield from _twice_the_capacity(row, _hundred_keys, 16, SHEDDING)
     yield _judged(row, at_least, "share done in time", 0.5)
     yield _judged(row, at_most, "light calls' p99, ms", 500)
     yield _judged(row, at_most, "recovery, s", 5)
@@ -222,7 +282,7 @@ def overload(row: Row) -> Iterator[Verdict]:
 def overload_values(row: Row) -> Iterator[Verdict]:
     """100 programs offer twice as many values of 100 kB as fit (chart)."""
     row.start(chart=True)
-    yield from _twice_the_capacity(row, _large_value, 4)
+    yield from _twice_the_capacity(row, _large_value, 4, SHEDDING)
     yield _judged(row, at_least, "share done in time", 0.4)
     yield _judged(row, at_most, "light calls' p99, ms", 1000)
     yield _judged(row, at_most, "recovery, s", 8)
@@ -231,35 +291,46 @@ def overload_values(row: Row) -> Iterator[Verdict]:
 def flood_writes(row: Row) -> Iterator[Verdict]:
     """100 plain Thrift clients offer twice as many small writes as fit."""
     row.start()
-    yield from _twice_the_capacity(row, partial(_pipelined, "setKey", 20, value=b"1"), 8, bundle=20)
+    yield from _twice_the_capacity(row, partial(_pipelined, "setKey", 20, value=b"1"), 8, QUEUEING, bundle=20)
     yield _judged(row, at_least, "share done", 0.57)  # that of 0.5.0, which sheds no load
 
 
 def flood_reads(row: Row) -> Iterator[Verdict]:
     """100 plain Thrift clients offer twice as many small reads as fit."""
     row.start()
-    yield from _twice_the_capacity(row, partial(_pipelined, "get", 50), 8, bundle=50)
+    yield from _twice_the_capacity(row, partial(_pipelined, "get", 50), 8, QUEUEING, bundle=50)
     yield _judged(row, at_least, "share done", 0.8)  # that of 0.5.0
 
 
 def bulk(row: Row) -> Iterator[Verdict]:
-    """One program keeps 4, then 40 writes of 1,000 keys under way, beside light programs."""
-    term, rates = row.start().term(), []
+    """One program keeps 4 and 40 writes of 1,000 keys under way in turns, beside light programs."""
+    term, few, many = row.start().term(), row.size(4), row.size(40)
     holders, light = row.crowd(_hold_lock, BYSTANDERS), row.crowd(_call_lightly, BYSTANDERS)
-    # By default, the second phase is longer than a call's timeout, so a starved call shows as an error.
-    for at_once, seconds in ((row.size(4), row.seconds / 2), (row.size(40), 1.6 * row.seconds)):
+    errors: dict[int, Counter[str]] = {few: Counter(), many: Counter()}
+    beside_many: dict[str, list[Note]] = {"read": [], "write": []}
+
+    def commits_per_s(at_once: int, windows: float, _base: float = 0) -> float:
         with row.crowd(partial(_closed_loop, _thousand_keys, at_once), 1) as writer:
             writer.go()
             time.sleep(0.15 * row.seconds)
-            begin = time.monotonic()
+            begin, seconds = time.monotonic(), windows * row.seconds
             time.sleep(seconds)
-            rates.append(len(writer.notes("done", begin, begin + seconds)) / seconds)
-            row.figures[f"commits/s with {at_once} under way"] = rates[-1]
-            yield writer.unharmed(f"the bulk writer with {at_once} under way")
-    for kind in ("read", "write"):
-        yield at_most(f"a light {kind}'s median, ms", quantile_ms(light.notes(kind, begin), 0.5), 100)
-        yield at_most(f"a light {kind}'s p99, ms", quantile_ms(light.notes(kind, begin), 0.99), 250)
-    yield at_least("commits/s with many under way ÷ with few", rates[0] and rates[1] / rates[0], 0.6)
+            errors[at_once] += writer.errors()
+            if at_once == many:
+                for kind, notes in beside_many.items():
+                    notes.extend(light.notes(kind, begin))
+            return len(writer.notes("done", begin, begin + seconds)) / seconds
+
+    # By default, the last trial is longer than a call's timeout, so a starved call shows as an error.
+    trials = [partial(commits_per_s, many, windows) for windows in (0.2, 0.2, 1.6)]
+    turns = Turns(partial(commits_per_s, few, 0.15), trials)
+    for at_once, rates in ((few, turns.bases), (many, turns.results)):
+        row.figures[f"commits/s with {at_once} under way"] = [round(rate, 1) for rate in rates]
+        yield no_error(f"the bulk writer with {at_once} under way", errors[at_once])
+    for kind, notes in beside_many.items():
+        yield at_most(f"a light {kind}'s median, ms", quantile_ms(notes, 0.5), 100)
+        yield at_most(f"a light {kind}'s p99, ms", quantile_ms(notes, 0.99), 250)
+    yield at_least("commits/s with many under way ÷ with few", turns.ratio(float).median, 0.6)
     yield _kept_locks(holders)
     yield at_most("elections", row.cluster.term() - term, 0)
     yield light.unharmed("light programs")

@@ -1,4 +1,4 @@
-"""The fleet's benchmark: how it times a recovery, and one small row on real nodes."""
+"""The fleet's benchmark: how it times a recovery and divides rates, and one small row on real nodes."""
 
 import json
 import math
@@ -9,6 +9,7 @@ import pytest
 
 from bench.fleet_crowd import Note
 from bench.fleet_overload import recovery_s
+from bench.fleet_turns import Turns
 from bench.machine import ROOT
 
 
@@ -41,3 +42,14 @@ def test_recovery_ends_with_the_last_bad_second(waits, share, expected):
     done = [Note(0, due.began, due.began + wait, share) for due, wait in zip(offered, waits, strict=True) if wait]
 
     assert recovery_s(offered, done, 100, 4) == expected
+
+
+@pytest.mark.parametrize("factor", [0.5, 2])
+@pytest.mark.parametrize("changes_at", range(1, 7))
+def test_a_change_of_the_machines_speed_does_not_move_a_ratio(changes_at, factor):
+    """It spoils only the trial beside which it happens."""
+    speeds = iter([100] * changes_at + [100 * factor] * 7)
+
+    turns = Turns(lambda: next(speeds), [lambda _: 0.9 * next(speeds)] * 3)
+
+    assert turns.ratio(float).median == pytest.approx(0.9)
