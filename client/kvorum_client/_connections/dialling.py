@@ -278,6 +278,7 @@ class Dialler:
         if greeting.exception() is not None or not greeting.result().success:
             return "" if self._address.given else "it does not say which cluster it belongs to"
         self._address.has_spare_room = bool(greeting.result().has_spare_room)
+        self._address.adds_no_login = bool(greeting.result().is_anonymous)
         if self._address.gives_way and not self._address.has_spare_room:
             self._address.shun(asyncio.get_running_loop().time())
             self._monitor.on_failure()

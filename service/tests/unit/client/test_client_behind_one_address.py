@@ -195,10 +195,30 @@ def test_login_that_every_address_refuses_fails_at_once(simulate):
     simulate(story)
 
 
+def test_program_waits_for_no_address_that_adds_no_login(simulate):
+    """Its given address is gone, and its first call at a member's own address is forbidden."""
+
+    async def story(site):
+        everybody = Account(grants=(Grant(Right.READ),))
+        for server in site.servers:
+            server.edge.access.load({b"anonymous": everybody.encode()}, closed=True)
+        client = site.client()
+        await client.get(b"k")
+        site.is_down = True
+        site.sockets.reset("tunnel")
+        await asyncio.sleep(0.1)
+        with pytest.raises(PermissionDeniedError):
+            await asyncio.wait_for(client.set(b"k", b"1"), 0.5)
+        await asyncio.wait_for(client.get(b"k"), 0.5)
+
+    simulate(story)
+
+
 def test_program_with_public_rights_waits_for_no_tunnel(simulate):
     """Its given address is gone, and the members' own addresses serve its reads."""
 
     async def story(site):
+        site.close_access()
         everybody = Account(grants=(Grant(Right.READ),))
         for server in site.servers:
             server.edge.access.load({b"anonymous": everybody.encode()}, closed=True)
