@@ -304,7 +304,7 @@ class NodePool:
         self._changed.clear()
         self.lines.wanted += 1
         try:
-            if not self.lines.idle:  # else one came back before its thread could know that it is wanted
+            if not self.lines.recall():  # else one came back before its thread could know that it is wanted
                 async with asyncio.timeout(max(0.0, deadline.remaining)):
                     await self._changed.wait()
         except TimeoutError:
