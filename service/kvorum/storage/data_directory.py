@@ -477,9 +477,13 @@ class DataDirectory:
         return aside
 
     def remove_aside(self) -> bool:
-        """Delete the directory that `set_aside` has kept; returns whether there was one."""
+        """Delete the directory that `set_aside` has kept; returns whether there was one, or raises OSError."""
         if not os.path.lexists(self.aside):
             return False
+        # Safety: 0.10.0 never deleted such a link, so its disk may have a new use by now.
+        if self.aside.is_symlink() and _may_be_needed(self.aside):
+            msg = f"{self.aside} leads to a data directory that the cluster has not removed; delete only the link"
+            raise OSError(msg)
         places.remove_data_directory(self.aside, self.log_path, self.state_path)
         return True
 
@@ -528,6 +532,14 @@ def check_engine(path: Path, wanted: str) -> None:
     if not (path / STORE_POINTER).exists():
         msg += f". If {wanted} did write the store, {STORE_POINTER} is missing: give the node that file back"
     raise StartupError(explained(msg))
+
+
+def _may_be_needed(path: Path) -> bool:
+    """Whether this is a data directory that does not say that it was removed."""
+    try:
+        return DataDirectory.is_at(path) and _REMOVED not in _read_identity(path)[2]
+    except StartupError:
+        return True
 
 
 def _refuse_foreign(path: Path) -> None:

@@ -168,6 +168,7 @@ def test_directory_that_is_set_aside_passes_its_disks_on(machine, is_linked_itse
     if is_linked_itself:
         (machine / "data").symlink_to((machine / "data").rename(machine / "volume"))
     with started(machine) as directory:
+        directory.set_removed()
         aside = directory.set_aside()
     with started(machine) as directory:
         directory.clear()
@@ -178,6 +179,26 @@ def test_directory_that_is_set_aside_passes_its_disks_on(machine, is_linked_itse
     assert names(machine / "fast") == {directory.log_path.resolve().name}
     assert names(machine / "large") == {directory.state_path.resolve().name}
     assert not os.path.lexists(aside)
+
+
+@pytest.mark.parametrize("user", ["itself", "another node", "a damaged node"])
+def test_link_that_was_set_aside_spares_a_disk_with_a_new_use(tmp_path, user):
+    """0.10.0 never deleted such a link, so the operator may have emptied its disk and used it again."""
+    volume = tmp_path / "volume"
+    with closing(DataDirectory.open(volume)) as directory:
+        directory.set_cluster_id(CLUSTER)
+    put(volume / "log", OLD_LOG)
+    (tmp_path / "data.removed").symlink_to(volume)
+    if user == "itself":
+        (tmp_path / "data").symlink_to(volume)
+    if user == "a damaged node":
+        put(volume, {"kvorum.json": "{"})
+    files = set(volume.rglob("*"))
+
+    with started(tmp_path) as directory, pytest.raises(OSError, match="delete only the link"):
+        directory.remove_aside()
+
+    assert set(volume.rglob("*")) == files
 
 
 @pytest.mark.parametrize("name", ["data", "data/log", "data/state", "data/store.json", "data/kvorum.json"])
