@@ -72,10 +72,19 @@ def repair_wal(
             "nothing was changed: --drop-last-group gives up the damaged last group; first see kvorum wal inspect"
         )
     try:
-        notes = drop(directory.resolve().parent)
+        notes = drop(_data_directory_of(directory))
     except KvorumError as problem:
         fail(str(problem))
     print("\n".join(notes) or f"{directory} is not damaged; nothing was dropped")
+
+
+def _data_directory_of(log: Path) -> Path:
+    """A data directory's log may be a link to another disk. Any other link stands for the log to which it leads."""
+    from kvorum.storage.data_directory import is_data_directory
+
+    if log.name == LOG and is_data_directory(log.parent):
+        return log.parent.resolve()
+    return log.resolve().parent
 
 
 @command("wal compact", cluster(timeout_option(30.0, "Seconds to wait for each node.")))

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from kvorum.storage.wal.inspect import inspect_log
 from tests.support.harness import Cluster, kvorum, write
 
@@ -11,8 +13,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 
+@pytest.mark.parametrize("is_linked", [False, True], ids=["plain", "behind a link"])
 async def test_node_with_a_damaged_last_group_starts_only_once_it_was_given_up(
-    make_cluster: Callable[..., Cluster],
+    make_cluster: Callable[..., Cluster], tmp_path, is_linked
 ) -> None:
     """Nothing is dropped silently: the node ends and names the next step; afterwards it has all but that group."""
     cluster = make_cluster(nodes=1)
@@ -20,6 +23,8 @@ async def test_node_with_a_damaged_last_group_starts_only_once_it_was_given_up(
     written = await write(node, 20)
     node.kill()
     log = cluster.data_directory(0) / "log"
+    if is_linked:
+        log.symlink_to(log.rename(tmp_path / "other disk"))
     segment = inspect_log(log).segments[-1]
     with segment.path.open("r+b") as file:
         file.seek(segment.used_bytes - 1)
