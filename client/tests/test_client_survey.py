@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -38,6 +39,11 @@ def status(node_id, *, heard=(), leader=None, voters=VOTERS):
         ([status(0), status(1), status(2)], (), "no leader: 3 of 3 nodes answer"),
         ([status(0, leader="b:1"), status(2, leader="b:1")], ("b:1",), None),
         ([status(0, voters=())], ("b:1",), "no leader: 1 of 2 nodes answers; b:1 does not"),
+        (
+            [replace(status(0, voters=VOTERS[:1]), sickness="full")],
+            (),
+            "no leader: 1 of 1 nodes answers; no disk space or no inodes are left on node 0",
+        ),
         ([], VOTERS, "no node answers: a:1, b:1 and c:1"),
     ],
 )

@@ -62,7 +62,10 @@ class Survey:
         if not voters:  # they have not formed a cluster yet
             missing, there, total = [*self.silent], len(self.answers), len(self.answers) + len(self.silent)
         text = f"{fault}: {there} of {total} nodes {'answers' if there == 1 else 'answer'}"
-        return f"{text}; {_listed(missing)} {'does' if len(missing) == 1 else 'do'} not" if missing else text
+        if missing:
+            text += f"; {_listed(missing)} {'does' if len(missing) == 1 else 'do'} not"
+        full = sorted({f"node {status.node_id}" for status in self.answers if status.sickness == "full"})
+        return f"{text}; no disk space or no inodes are left on {_listed(full)}" if full else text
 
 
 def knowledge(status: NodeStatus) -> tuple[int, int]:

@@ -342,12 +342,14 @@ def _settings(config: Path | None, flags: Flags) -> Settings:
 
 
 def _must_be_free(directory: Path) -> None:
-    from kvorum.storage.places import contents
+    from kvorum.storage.places import contents, listed
 
-    if directory.exists() and (not directory.is_dir() or contents(directory)):
+    names = contents(directory) if directory.is_dir() else set()
+    if names or (directory.exists() and not directory.is_dir()):
+        held = f". It holds {listed(directory, names)}" if names else ""
         fail(
             f"{directory} is not an empty directory; a snapshot is restored only into an empty one: move it aside, or "
-            "name another with --db-path",
+            f"name another with --db-path{held}",
             ExitCode.USAGE,
         )
 

@@ -105,6 +105,6 @@ def _applied_index(directory: DataDirectory) -> Index | None:
 
 def _missing(file: Path) -> StartupError:
     return StartupError(
-        f"{file} is missing: files of the data directory were deleted or replaced; give the node its files back, "
-        f"or {REBUILD}"
+        f"{file} is missing: files of the data directory were deleted or replaced, or their disk is not mounted; "
+        f"give the node its files back, or {REBUILD}"
     )

@@ -127,10 +127,10 @@ def _must_be_empty(path: Path) -> None:
     places.refuse_dangling(path, *path.parents)
     places.check(path / LOG, path / FIRST_STORE)
     make_directories(path)
-    found = sorted(places.contents(path)) if path.is_dir() else [path.name]
+    found = places.listed(path, places.contents(path)) if path.is_dir() else path.name
     if found:
         msg = (
-            f"{path} is not an empty directory (it holds {', '.join(found[:3])}{' ...' if len(found) > 3 else ''}); "
+            f"{path} is not an empty directory (it holds {found}); "
             "a snapshot is restored only into an empty one: move it aside, or set another [database] base_path"
         )
         raise StartupError(msg)

@@ -552,11 +552,11 @@ def _refuse_foreign(path: Path) -> None:
         raise StartupError(msg)
     places.refuse_dangling(path / IDENTITY)
     places.check(path / LOG, path / FIRST_STORE)
-    foreign = sorted(places.contents(path) - _HALF_MADE)
+    foreign = places.contents(path) - _HALF_MADE
     if foreign:
         msg = (
             f"data directory {path} is not empty and was not made by kvorum (no {IDENTITY}; it holds "
-            f"{', '.join(foreign[:3])}{' ...' if len(foreign) > 3 else ''}); "
+            f"{places.listed(path, foreign)}); "
             "set [database] base_path to an empty directory, or restore its identity file"
         )
         raise StartupError(msg)

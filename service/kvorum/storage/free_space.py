@@ -30,15 +30,20 @@ NO_INODES: Final = "the disk has no inodes left (see df -i); delete files that a
 
 
 def lacks_inodes(path: Path, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs) -> bool:
-    """Whether inodes explain a "no space left" in a directory, or in its log or store, which may be on other disks."""
+    """Whether inodes explain a "no space left" in a directory, or in its log or store."""
+    return place_without_inodes(path, statvfs) is not None
+
+
+def place_without_inodes(path: Path, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs) -> Path | None:
+    """The directory, its log or its store, whichever lacks inodes. The three may be on different disks."""
     for each in (path, path / LOG, *path.glob(f"{FIRST_STORE}*")):
         with contextlib.suppress(OSError):
             volume = statvfs(_nearest(each))
             counts_inodes = volume.f_files > 0  # btrfs and many network file systems report 0 of 0
             has_bytes = volume.f_bavail * volume.f_frsize >= BYTES_MIN
             if counts_inodes and has_bytes and 0 <= volume.f_favail < INODES_MIN:
-                return True
-    return False
+                return each
+    return None
 
 
 def _nearest(path: Path) -> Path:

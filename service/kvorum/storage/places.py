@@ -20,6 +20,7 @@ from kvorum.storage.layout import DRAFT_SUFFIX, FIRST_STORE, LOG, LOG_NAMES, NOD
 from kvorum.storage.ownership import hand_over_to_parent, sync_directory
 from kvorum.storage.wal.layout import segment_number
 
+NAMES_SHOWN: Final = 3
 SUCCESSOR_ID_BYTES: Final = 8
 SUCCESSOR_NAME: Final = re.compile(r"kvorum-data-[0-9a-f]{16}")
 """A directory that `make_successor` has made inside the operator's."""
@@ -68,6 +69,14 @@ def contents(directory: Path) -> set[str]:
     """The names that keep a directory from being empty. Unused places for log and store on other disks don't count."""
     prepared = {entry.name for entry in (directory / LOG, directory / FIRST_STORE) if _is_prepared(entry)}
     return {entry.name for entry in directory.iterdir()} - prepared - {"lost+found"}
+
+
+def listed(directory: Path, names: set[str]) -> str:
+    """The first names of a directory's `contents`, for a refusal. The files behind a link are named by their place."""
+    shown = sorted(names)[:NAMES_SHOWN]
+    text = ", ".join(shown) + (" ..." if len(names) > NAMES_SHOWN else "")
+    targets = [str((directory / name).readlink()) for name in shown if (directory / name).is_symlink()]
+    return f"{text}, with links to the files in {' and '.join(targets)}" if targets else text
 
 
 def _is_prepared(entry: Path) -> bool:

@@ -14,7 +14,7 @@ from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.security.declared import read_declared
 from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
-from kvorum.storage.free_space import NO_INODES, FreeSpace
+from kvorum.storage.free_space import NO_INODES, FreeSpace, place_without_inodes
 from kvorum.storage.layout import LOG
 from kvorum.storage.wal.inspect import read_log
 
@@ -89,6 +89,7 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
     space = FreeSpace(path, settings.database.reserve_bytes, statvfs)
     if space.look():
-        return [f"{path}: {NO_INODES}"] if space.lacks_inodes() else []
+        place = place_without_inodes(path, statvfs)
+        return [] if place is None else [f"{place}: {NO_INODES}"]
     free = f"{space.free_bytes >> 20} MiB are free on the volume of {path}"
     return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]

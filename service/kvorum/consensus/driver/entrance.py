@@ -39,8 +39,8 @@ def check_log_fits(log: RecoveredLog, applied: Index, *, has_cluster: bool) -> N
         raise StartupError(msg)
     if has_cluster and not log.configurations:
         msg = (
-            "the data directory belongs to a cluster but its log is empty: it was damaged or cleared by hand; "
-            f"give the node its files back, or {REBUILD}"
+            "the data directory belongs to a cluster but its log is empty: it was damaged or cleared by hand, "
+            f"or its disk is not mounted; give the node its files back, or {REBUILD}"
         )
         raise StartupError(msg)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
@@ -87,3 +88,16 @@ def test_volume_without_the_reserve_is_a_warning(tmp_path: Path) -> None:
 
     assert warning.startswith("32 MiB are free on the volume")
     assert "the node would start, and take no writes" in warning
+
+
+def test_warning_of_inodes_names_the_disk_that_lacks_them(tmp_path):
+    """The log may be on another disk than the data directory."""
+    with closing(DataDirectory.open(tmp_path / "data")) as directory:
+        log = directory.log_path
+
+    def statvfs(path):
+        return SimpleNamespace(f_blocks=2**20, f_frsize=4096, f_bavail=2**19, f_files=99, f_favail=99 * (path != log))
+
+    (warning,) = check_directory(settings_of(tmp_path / "data"), statvfs)
+
+    assert warning.startswith(f"{log}: the disk has no inodes left")

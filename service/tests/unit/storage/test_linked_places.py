@@ -226,7 +226,7 @@ def test_new_directory_refuses_links_to_data(machine):
     """It would clear them."""
     (machine / "data/kvorum.json").unlink()
 
-    with pytest.raises(StartupError, match="it holds log, state"):
+    with pytest.raises(StartupError, match=r"it holds log, state, with links to the files in .*fast and .*large"):
         DataDirectory.open(machine / "data")
 
 
