@@ -169,7 +169,8 @@ class Placement:
 
     def spawn(self, attempts: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         """Run the attempts of a watch in a task that `abort` ends."""
-        task = asyncio.create_task(attempts, name="kvorum client watch", context=Context())
+        # A program's task factory may not take the argument `context`.
+        task = Context().run(asyncio.create_task, attempts, name="kvorum client watch")
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop, context=Context())
         return task

@@ -197,3 +197,15 @@ async def test_failed_start_that_nobody_waited_for_is_tried_again(site):
 
     with pytest.raises(TimeoutError, match="no change"):
         await changes.next(0)
+
+
+def test_watch_works_with_a_task_factory_that_takes_no_context():
+    """Factories that were written before Python 3.11 take none."""
+
+    async def program():
+        asyncio.get_running_loop().set_task_factory(lambda loop, work: asyncio.Task(work, loop=loop))
+        async with kvorum.connect_async("memory:") as db, db.watch("k") as changes:
+            await db.set("k", 1)
+            return await values(changes, 1)
+
+    assert asyncio.run(program()) == [1]
