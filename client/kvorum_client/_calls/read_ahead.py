@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
@@ -31,6 +32,7 @@ class Calls(Protocol):
     position: int | None
     reply: asyncio.Future[Any] | None
     closed: bool
+    wanted_at: float
 
     async def begin(self) -> int | None:
         """Wait until the position is known."""
@@ -96,8 +98,6 @@ class ReadAhead:
         self._pending: asyncio.Future[Any] | None = None
         """The call under way, or the task that tries to get a good reply."""
         self._readers: list[asyncio.Future[bool]] = []
-        self._is_wanted = False
-        """Whether a read has waited since the latest reply, also one that has given up."""
         self._problem: BaseException | None = None
         """What a read raises once all events are handed out."""
         self._first_call = calls.loop.call_soon(self._go_on, context=Context())
@@ -176,9 +176,9 @@ class ReadAhead:
                 raise self._problem
             finally:
                 self._problem = None  # the next read tries again
-        self._is_wanted = True
-        self._ask()
         loop, readers = self._calls.loop, self._readers
+        self._calls.wanted_at = min(self._calls.wanted_at, loop.time())
+        self._ask()
         reader: asyncio.Future[bool] = loop.create_future()
         timeout = None if end is None else loop.call_later(end - loop.time(), _time_out, reader)
         readers.append(reader)
@@ -233,11 +233,10 @@ class ReadAhead:
             self._go_on()
         elif pending is self._calls.reply:  # one call has failed, so a task takes over
             self._go_on()
-        elif self._is_wanted or isinstance(problem, HistoryGoneError):  # others may have passed by the next read
-            self._problem = problem
+        elif self._calls.wanted_at < math.inf or isinstance(problem, HistoryGoneError):
+            self._problem = problem  # any other may have passed by the next read
 
     def _hold(self, events: list[Any]) -> None:
-        self._is_wanted = False
         self._held += events
         for event in events[:HELD_EVENTS]:  # more leave no room, whatever their size
             self._held_bytes += len(event.key) + len(event.value or b"")

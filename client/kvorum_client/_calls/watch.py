@@ -200,6 +200,8 @@ class WatchCalls:
         self._made_at = self.loop.time()
         self.begun = False
         """Whether the cluster was there for it; from then on it outlasts any outage."""
+        self.wanted_at = math.inf
+        """When the first read since the latest reply began to wait, also one that has given up."""
         self._start = caller.start_watch(from_version)
         self.closed = False
         self._wait_s = WAIT_S
@@ -259,12 +261,13 @@ class WatchCalls:
         """The events of one reply, which are complete up to `position`."""
         if self.loop.is_closed():
             self.move_to(asyncio.get_running_loop())
+        self.wanted_at = self.loop.time()
         answer = await self.next_reply()
         return [] if answer is None else self.accept(answer)
 
     def accept(self, answer: Any) -> list[Any]:
         """Move the position behind a good reply, and give its new events."""
-        self.reply = None
+        self.reply, self.wanted_at = None, math.inf
         events = [event for event in answer.events if event.version > self.position]
         self.position = max(answer.resume_version, self.position)
         self.is_checked = answer.history is not None
@@ -315,7 +318,7 @@ class WatchCalls:
                     if not trouble.failures:
                         waiting.enter_context(caller.waiting())
                     self.begun |= caller.nodes.heard_at > self._made_at
-                    trouble.judge(problem, has_begun=self.begun)
+                    trouble.judge(problem, has_begun=self.begun, wanted_at=self.wanted_at)
                     await trouble.pause(self.endpoint)
                 else:
                     self.begun = caller.refusals.was_served = True
@@ -407,8 +410,8 @@ class _Trouble:
         self.avoid: set[str] = set()
         self.failures = self._useless = 0
 
-    def judge(self, problem: KvorumError, *, has_begun: bool) -> None:
-        """Raise if the watch ends with this failure."""
+    def judge(self, problem: KvorumError, *, has_begun: bool, wanted_at: float) -> None:
+        """Raise if the watch ends with this failure. The time for its start runs only once a read waits."""
         caller = self._caller
         if caller.closed:
             text = "the client is closed"
@@ -419,7 +422,8 @@ class _Trouble:
         # Once it has begun, what is no reply comes from a proxy whose node is away.
         self._useless += not has_begun and isinstance(problem, ProtocolViolationError)
         known, cause = len(caller.nodes.pools), caller.nodes.cause(problem) or problem
-        if _is_final(problem) or self._useless > known or (not has_begun and self._start.remaining <= 0):
+        is_late = self._start.remaining + max(wanted_at - self._start.begun, 0) <= 0
+        if _is_final(problem) or self._useless > known or (not has_begun and is_late):
             raise _final(cause) from problem
         if has_begun and self.failures > known:
             self._warn(cause)

@@ -209,3 +209,31 @@ def test_watch_works_with_a_task_factory_that_takes_no_context():
             return await values(changes, 1)
 
     assert asyncio.run(program()) == [1]
+
+
+@simulated
+async def test_watch_that_resumes_in_an_outage_keeps_its_place_before_its_first_read(site):
+    """The outage is longer than the client's timeout."""
+    db = site.connect("web")
+    version = await db.client.get_read_version()
+    site.stop()
+    changes = db.watch("k", from_version=version)
+    await asyncio.sleep(20)
+    await site.start()
+    await outlast_history(site, db)
+    await db.set("k", 1)
+
+    assert await values(changes, 1) == [1]
+
+
+@simulated
+async def test_first_read_has_the_whole_timeout_for_the_start(site):
+    """The attempts in the background have used none of it."""
+    changes = site.connect("web").watch(from_version=1)
+    site.stop()
+    await asyncio.sleep(10)
+
+    with pytest.raises(TimeoutError, match="no change"):
+        await changes.next(14)
+    with pytest.raises(kvorum.UnavailableError):
+        await changes.next(5)
