@@ -121,6 +121,8 @@ class ReadAhead:
 
     async def unchanged_until(self, beyond: int) -> int:
         """Before any read: the latest version without a change. Waits while one after ``beyond`` may yet be named."""
+        if isinstance(self._problem, HistoryGoneError):  # Safety: another history may use the same versions.
+            return beyond
         while not self._held and not self._calls.closed and (self._calls.position or 0) <= beyond:
             self._follow_client()
             await self._wait(None)

@@ -237,3 +237,27 @@ async def test_first_read_has_the_whole_timeout_for_the_start(site):
         await changes.next(14)
     with pytest.raises(kvorum.UnavailableError):
         await changes.next(5)
+
+
+@simulated
+async def test_present_values_do_not_go_on_in_another_history(site):
+    """The version that the watch has reached exists there too, with other values."""
+    db = site.connect("web")
+    await db.set_many({("k", number): "kept" for number in range(ROWS)})
+    copies = await site.copy_volumes()
+    await db.set_many({("k", number): "lost" for number in range(ROWS)})
+    changes = await db.watch("k", initial=True).__aenter__()
+    await outlast_history(site, db)
+    await asyncio.sleep(1.5)
+    reached = await db.client.get_read_version()
+
+    await site.revert_volumes(copies)
+    other = site.connect("other")
+    await other.set("other", 1)
+    await outlast_history(site, other)
+    while await other.client.get_read_version() <= reached:
+        await other.set("other", 1)
+
+    for _ in range(2):
+        with pytest.raises(kvorum.HistoryGoneError):
+            await values(changes, ROWS)
