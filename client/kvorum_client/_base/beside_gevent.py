@@ -77,4 +77,4 @@ def wait_for(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T
         loop.call_soon_threadsafe(give_up)
         raise  # and leave `ended` open: the task still sends to it
     ended.close()
-    return tasks[0].result()
+    return tasks.pop().result()  # not kept: the traceback of its error leads back here

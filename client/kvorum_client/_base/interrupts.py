@@ -38,6 +38,11 @@ class Outcome(Generic[T]):
             self._error.append(error)
         self._open.release()
 
+    def fail(self, error: BaseException) -> None:
+        """Keep an error that was raised elsewhere, and wake the waiter."""
+        self._error.append(error)
+        self._open.release()
+
     def wait(self) -> T:
         """Return or raise it, once."""
         self._open.acquire()

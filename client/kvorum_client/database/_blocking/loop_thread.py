@@ -10,7 +10,7 @@ import select
 import selectors
 import sys
 import threading
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client._base import beside_gevent, inline
 from kvorum_client._base.interrupts import Outcome, pass_on, sheltered
@@ -56,7 +56,12 @@ class _Errand(Outcome[T]):
     def _ended(self, task: asyncio.Task[T]) -> None:
         self._task = None
         self._has_ended = True
-        self.settle(_cancelled if task.cancelled() else task.result)
+        if task.cancelled():
+            self.fail(concurrent.futures.CancelledError())
+        elif (error := task.exception()) is not None:
+            self.fail(error)  # raised here, it would form a cycle with the task, and keep a dropped watch alive
+        else:
+            self.settle(task.result)
 
     def give_up(self, loop: asyncio.AbstractEventLoop) -> None:
         """Cancel the work, and wait until it has heard of that, so that the next call finds its write abandoned."""
@@ -72,10 +77,6 @@ class _Errand(Outcome[T]):
         else:
             self._task.cancel()
         loop.call_soon(heard)
-
-
-def _cancelled() -> NoReturn:
-    raise concurrent.futures.CancelledError
 
 
 class _Interrupted:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import collections
+import contextlib
 import functools
+import weakref
 
 import pytest
 
@@ -13,7 +15,8 @@ from kvorum.consensus.base.settings import ConsensusSettings, RetentionSettings
 from kvorum_client import WatchRange
 from kvorum_client._calls import read_ahead, watch
 from kvorum_client._connections.watching import WatchConnection
-from tests.support.garbage import collect_garbage
+from tests.support.garbage import collect_garbage, manual_collections
+from tests.support.waiting import until
 from tests.unit.database.simulation import simulated
 
 pytestmark = pytest.mark.slow
@@ -261,3 +264,15 @@ async def test_present_values_do_not_go_on_in_another_history(site):
     for _ in range(2):
         with pytest.raises(kvorum.HistoryGoneError):
             await values(changes, ROWS)
+
+
+def test_blocking_watch_that_is_dropped_after_a_timeout_ends_without_a_garbage_collection():
+    """It would go on making calls until then."""
+    with kvorum.connect("memory:") as db, manual_collections():
+        changes = db.watch("k")
+        dropped = weakref.ref(changes.changes)
+        with contextlib.suppress(TimeoutError):
+            changes.next(0)
+        del changes
+
+        until(lambda: dropped() is None, "the watch has ended")
