@@ -17,6 +17,7 @@ from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa
 from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.points import version_of
+from kvorum_client._calls.read_ahead import Backlog as Backlog  # noqa: PLC0414 - 0.10.0 had it here
 from kvorum_client._calls.read_ahead import ReadAhead
 from kvorum_client._connections.wire import struct_type
 from kvorum_client.errors import (
