@@ -64,8 +64,12 @@ class Survey:
         text = f"{fault}: {there} of {total} nodes {'answers' if there == 1 else 'answer'}"
         if missing:
             text += f"; {_listed(missing)} {'does' if len(missing) == 1 else 'do'} not"
+        return text + self._full_disks()
+
+    def _full_disks(self) -> str:
+        """Continues a fault; empty if no node has said that it is full."""
         full = sorted({f"node {status.node_id}" for status in self.answers if status.sickness == "full"})
-        return f"{text}; no disk space or no inodes are left on {_listed(full)}" if full else text
+        return f"; no disk space or no inodes are left on {_listed(full)}" if full else ""
 
 
 def knowledge(status: NodeStatus) -> tuple[int, int]:

@@ -221,9 +221,9 @@ def test_healthy_cluster_moves_nothing(addresses, dialled):
 
     async def story(programs):
         async with programs.running("write", "watch"):
-            connection = programs.watching._connection
+            connection = programs.watching._calls._connection
             await asyncio.sleep(11)
-            assert programs.watching._connection is connection
+            assert programs.watching._calls._connection is connection
         assert {*programs.dials} == dialled
 
     simulate(story, "follower", addresses)
