@@ -89,16 +89,16 @@ async def test_certificate_is_checked_against_the_name_at_each_of_its_addresses(
             await connect(asyncio.Protocol, "elsewhere", 1)
 
 
-@pytest.mark.parametrize("silent", [1, 2, 3])
-async def test_new_client_passes_a_silent_pod_behind_a_service(nodes, silent):
-    """Its first connections all land there."""
+@pytest.mark.parametrize(("silent", "within_s"), [(1, 1), (2, 1), (3, 1), (5, 2.5), (7, 3)])
+async def test_new_client_passes_a_silent_pod_behind_a_service(nodes, silent, within_s):
+    """Its first connections all land there. After its connect timeout, it dials as swiftly as before."""
     nodes[2].on("getStatus", hang)
     ports = itertools.chain([port_of(nodes[2])] * silent, itertools.repeat(port_of(nodes[1])))
     began = now()
     async with KvorumClient(["service:1"], connector=lambda f, *_: connect_tcp(f, "127.0.0.1", next(ports))) as client:
         await client.set(b"k", b"v")
 
-    assert now() - began < 1
+    assert now() - began < within_s
     assert nodes[1].count("setKey") == 1
 
 

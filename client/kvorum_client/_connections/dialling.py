@@ -93,6 +93,8 @@ class Dial:
     connection: Connection | None = None
     """There once the other side has accepted TCP."""
     was_left = False
+    is_open = False
+    """Whether the stream stands, with its TLS handshake if it has one."""
 
     def __init__(self, kind: type[Connection], work: Callable[[Dial], Coroutine[Any, Any, Connection]]) -> None:
         self.kind = kind
@@ -111,8 +113,9 @@ class Dial:
 
     @property
     def has_reached(self) -> bool:
-        """Whether it has got past a balancer, which does no TLS, or has outlasted a caller."""
-        return bool(self.connection and self.is_alive and (self.was_left or self.connection.refusal))
+        """Whether it has got past a balancer, which does no TLS, or its handshake has outlasted a caller."""
+        is_slow_handshake = self.was_left and not self.is_open
+        return bool(self.connection and self.is_alive and (is_slow_handshake or self.connection.refusal))
 
     def discard(self) -> None:
         """End it, and close its connection."""
@@ -233,6 +236,7 @@ class Dialler:
 
         FIRST_ADDRESS.set(first_address)
         connection = cast("Connection", (await self._stream(new))[1])
+        dial.is_open = True
         dial.opened_at = now = asyncio.get_running_loop().time()
         if connection.refusal is not None:
             self._address.shook_hands(now - dial.begun, now)

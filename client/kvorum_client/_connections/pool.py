@@ -294,8 +294,10 @@ class NodePool:
     async def _open_another(self) -> None:
         try:
             self._share(await self._dialler.connect(Deadline(math.inf), Connection))
-        except (OSError, KvorumError):
-            self.address.growth_failed(asyncio.get_running_loop().time())
+        except (OSError, KvorumError) as problem:
+            # If no node has answered here yet, only further dials lead past a silent node.
+            if not isinstance(problem, TimeoutError) or any(each.greeted for each in self._connections):
+                self.address.growth_failed(asyncio.get_running_loop().time())
         finally:
             self._growth = None
             self._changed.set()
