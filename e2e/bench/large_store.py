@@ -28,7 +28,8 @@ from bench.runner import Harness, Parser, alternate
 
 AnySite = TypeVar("AnySite", bound=Site)
 
-STORES: Final = ("0.2:100", "1:4000000")
+STORES: Final = ("0.6:300", "1:4000000")
+"""A tenth of each has more than 64 MiB of files. A smaller store sweeps itself, and leaves `reclaim` no work."""
 OURS, TENTH, EARLIER, ETCD = "kvorum", "a tenth", "earlier", "etcd"
 
 
