@@ -186,6 +186,10 @@ class ReadAhead:
         readers.append(reader)
         try:
             return await reader
+        except asyncio.CancelledError:
+            if readers == [reader]:  # unlike a timeout, a cancellation takes the read back
+                self._calls.wanted_at = math.inf
+            raise
         finally:
             readers.remove(reader)
             if timeout is not None:

@@ -276,3 +276,36 @@ def test_blocking_watch_that_is_dropped_after_a_timeout_ends_without_a_garbage_c
         del changes
 
         until(lambda: dropped() is None, "the watch has ended")
+
+
+@pytest.mark.parametrize("pause_s", [0, 20])
+@simulated
+async def test_cancelled_reads_use_none_of_the_time_for_the_start(site, pause_s):
+    """Together, the reads and their pauses are longer than the client's timeout."""
+    db = site.connect("web")
+    version = await db.client.get_read_version()
+    site.stop()
+    changes = db.watch("k", from_version=version)
+
+    for _ in range(5):
+        with pytest.raises(TimeoutError) as raised:
+            await asyncio.wait_for(anext(changes), 5)
+        assert type(raised.value) is TimeoutError
+        await asyncio.sleep(pause_s)
+    await site.start()
+    await db.set("k", 1)
+
+    assert await values(changes, 1) == [1]
+
+
+@simulated
+async def test_cancelled_read_leaves_another_read_its_time_for_the_start(site):
+    """The other read still learns that the watch could not start."""
+    changes = site.connect("web").watch(from_version=1)
+    site.stop()
+    other = asyncio.ensure_future(changes.next(20))
+
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(anext(changes), 10)
+    with pytest.raises(kvorum.UnavailableError):
+        await other
