@@ -38,6 +38,9 @@ The waits for ticks between these steps add up to `GAP_S`.
 TOLD_S: Final = 3.0
 """Peers are told of a longer window: of nodes that recover together, the last one is not slower than the others."""
 
+TOLD_LINKS_S: Final = 1.0
+"""Peers are told of the worst links in this time: a peer's round trip may be older than the own one."""
+
 GAP_S: Final = 0.3
 """No pause between two ticks is this long. Before such a look the node was no member, or had no peers."""
 
@@ -108,6 +111,26 @@ class Progress(Waits):
         self._position, self._was_behind = position, is_behind
 
 
+class _Peak:
+    """The longest of the delays that were noted within `TOLD_LINKS_S`."""
+
+    def __init__(self, now: float) -> None:
+        self._candidates = deque([(now, 0.0)])
+        """The delays that no later one has reached, with their times. So the oldest is the longest."""
+
+    def note(self, now: float, delay_s: float) -> None:
+        candidates = self._candidates
+        while candidates and candidates[-1][1] <= delay_s:
+            candidates.pop()
+        candidates.append((now, delay_s))
+        while now - candidates[0][0] > TOLD_LINKS_S:
+            candidates.popleft()
+
+    @property
+    def delay_s(self) -> float:
+        return self._candidates[0][1]
+
+
 class Sample(NamedTuple):
     """What a node sees at a tick. The times are totals."""
 
@@ -137,8 +160,7 @@ class Meter:
         self._trips: dict[NodeId, tuple[int, float, float, float]] = {}
         """By peer: its process, the usual round trip, the last one, and when that was."""
         self._links_s = self._links_slow_s = 0.0
-        self._links_peak = 0.0, now
-        """The worst of about the last second, and its time: a peer's round trip may be older than the own one."""
+        self._links_peak = _Peak(now)
         self._is_busy = False
         self.follows_from = now
         """Since when the node has the same work as its peers."""
@@ -162,8 +184,7 @@ class Meter:
         self.commit.look(now, step_s, sample.commit_index, is_behind=sample.commit_index < sample.last_index)
         self._apply.look(now, step_s, sample.applied_index, is_behind=sample.is_stalled and not is_busy)
         self._links_slow_s = self._links_slow_s + step_s if self._has_slow_links(now) and not is_busy else 0.0
-        if self._links_s >= self._links_peak[0] or now - self._links_peak[1] > 1:
-            self._links_peak = self._links_s, now
+        self._links_peak.note(now, self._links_s)
         if stood_s > FLOOR_S:
             self.stood_at = now
         self.waits = (
@@ -214,7 +235,7 @@ class Meter:
         """See `judge.Vitals.waits`."""
         loop_s = self._loop.figure(now, window_s)
         if window_s == TOLD_S:  # this loop slows the round trips of the peers, who must not blame their links
-            network_s = max(self._links_s, self._links_peak[0]) + self._loop_delay_s(now, window_s)
+            network_s = max(self._links_s, self._links_peak.delay_s) + self._loop_delay_s(now, window_s)
         else:
             network_s = self._links_s + loop_s
         return {

@@ -109,6 +109,18 @@ def test_peers_are_told_of_slow_links_a_little_longer():
     assert told == pytest.approx([0, 0.1, 0.1, 0], abs=0.001)
 
 
+@pytest.mark.parametrize("slow_ticks", [60, 99, 150])
+def test_peers_are_told_of_slow_links_also_a_second_after_the_worst_round_trip(slow_ticks):
+    """The first slow round trip is a little longer than the others."""
+    meter, now = Meter(0.0, 0.5), 0.0
+    for trip_s in [0, 0.21, *[0.2] * slow_ticks, *[0] * 50]:
+        meter.round_trip(now := now + 0.01, 1, 7, trip_s)
+        meter.look_at_links([1], 2)
+        meter.look(now, 0, Sample(0, 0, 0, False, 0, 0, 0, False))
+
+    assert meter.told(now)["network"] == pytest.approx(0.2, abs=0.001)
+
+
 def test_peer_that_starts_farther_away_has_a_new_distance():
     """A pod may move to another region."""
     meter = Meter(0.0, 0.5)
