@@ -69,9 +69,11 @@ async def test_reserve_is_bounded_and_its_end_is_left_to_sessions(make_cluster: 
     values = random.Random(0)
 
     async def refused() -> bool:
-        return not (await follower.call(set_key(b"filler", values.randbytes(VALUE_BYTES)))).ok
+        return not (await follower.call(set_key(b"probe", b""))).ok
 
-    await eventually(refused, "the quota is reached", pause=0.0)
+    # No large write may be under way when the store is found full: it would count twice, and later refill the reserve.
+    assert (await follower.call(set_key(b"filler", values.randbytes(2 << 20)))).ok
+    await eventually(refused, "the quota is reached")
     taken = dict.fromkeys(("work", "acks", "sessions"), 0)
     async with KvorumClient([follower.endpoint], timeout_s=60) as client:
 
@@ -89,4 +91,4 @@ async def test_reserve_is_bounded_and_its_end_is_left_to_sessions(make_cluster: 
     metrics = leader.metrics()
     assert metrics["kvorum_backend_reserve_bytes"] == 8 << 20
     assert all(taken.values())
-    assert sum(taken.values()) * VALUE_BYTES // 4 < 10 << 20  # what the write buffer gave back counts too
+    assert sum(taken.values()) * VALUE_BYTES // 4 < 10 << 20  # the reserve and the workers' floors
