@@ -29,7 +29,7 @@ from bench.runner import Harness, Parser, alternate
 AnySite = TypeVar("AnySite", bound=Site)
 
 STORES: Final = ("0.6:300", "1:4000000")
-"""A tenth of each has more than 64 MiB of files. A smaller store sweeps itself, and leaves `reclaim` no work."""
+"""A tenth of each has more than 64 MiB of files. A smaller store sweeps itself, so `reclaim` only compacts."""
 OURS, TENTH, EARLIER, ETCD = "kvorum", "a tenth", "earlier", "etcd"
 
 
