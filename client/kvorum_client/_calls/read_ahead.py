@@ -98,6 +98,10 @@ class ReadAhead:
         self._pending: asyncio.Future[Any] | None = None
         """The call under way, or the task that tries to get a good reply."""
         self._readers: list[asyncio.Future[bool]] = []
+        self._first_reader: asyncio.Future[bool] | None = None
+        """The reader that has set `Calls.wanted_at`."""
+        self._has_failed = False
+        """Whether the attempts have ended with an error since the latest good reply."""
         self._problem: BaseException | None = None
         """What a read raises once all events are handed out."""
         self._first_call = calls.loop.call_soon(self._go_on, context=Context())
@@ -179,21 +183,21 @@ class ReadAhead:
             finally:
                 self._problem = None  # the next read tries again
         loop, readers = self._calls.loop, self._readers
-        self._calls.wanted_at = min(self._calls.wanted_at, loop.time())
         self._ask()
         reader: asyncio.Future[bool] = loop.create_future()
+        if self._calls.wanted_at == math.inf:
+            self._calls.wanted_at, self._first_reader = loop.time(), reader
         timeout = None if end is None else loop.call_later(end - loop.time(), _time_out, reader)
         readers.append(reader)
         try:
             return await reader
-        except asyncio.CancelledError:
-            if readers == [reader]:  # unlike a timeout, a cancellation takes the read back
-                self._calls.wanted_at = math.inf
-            raise
         finally:
             readers.remove(reader)
             if timeout is not None:
                 timeout.cancel()
+            elif reader is self._first_reader:  # only a read with a timeout still counts after its end
+                self._calls.wanted_at = math.inf
+                self._wake_readers()
 
     def _wake_readers(self) -> None:
         for reader in self._readers:
@@ -235,12 +239,21 @@ class ReadAhead:
             return
         problem = pending.exception()
         if problem is None and pending.result().success:
+            self._has_failed = False
             self._hold(self._calls.accept(pending.result()))
             self._go_on()
         elif pending is self._calls.reply:  # one call has failed, so a task takes over
             self._go_on()
-        elif self._calls.wanted_at < math.inf or isinstance(problem, HistoryGoneError):
-            self._problem = problem  # any other may have passed by the next read
+        else:
+            self._fail(problem)
+
+    def _fail(self, problem: BaseException | None) -> None:
+        """An error that no read waits for may have passed by the next read, so that read tries once more."""
+        is_awaited = self._calls.wanted_at < math.inf
+        if is_awaited or self._has_failed or isinstance(problem, HistoryGoneError):
+            self._problem = problem
+        self._has_failed = True
+        self._calls.wanted_at = math.inf
 
     def _hold(self, events: list[Any]) -> None:
         self._held += events

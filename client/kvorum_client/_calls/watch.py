@@ -202,7 +202,7 @@ class WatchCalls:
         self.begun = False
         """Whether the cluster was there for it; from then on it outlasts any outage."""
         self.wanted_at = math.inf
-        """When the first read since the latest reply began to wait, also one that has timed out since."""
+        """When the first read since the latest reply began to wait. A read with a timeout counts beyond its end."""
         self._start = caller.start_watch(from_version)
         self.closed = False
         self._wait_s = WAIT_S

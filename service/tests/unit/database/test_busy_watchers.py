@@ -203,10 +203,13 @@ async def test_failed_start_that_nobody_waited_for_is_tried_again(site):
 
 
 def test_watch_works_with_a_task_factory_that_takes_no_context():
-    """Factories that were written before Python 3.11 take none."""
+    """Factories that were written before Python 3.11 take none. Python 3.14 passes the task's name to every factory."""
+
+    def factory(loop, work, name=None):
+        return asyncio.Task(work, loop=loop, name=name)
 
     async def program():
-        asyncio.get_running_loop().set_task_factory(lambda loop, work: asyncio.Task(work, loop=loop))
+        asyncio.get_running_loop().set_task_factory(factory)
         async with kvorum.connect_async("memory:") as db, db.watch("k") as changes:
             await db.set("k", 1)
             return await values(changes, 1)
@@ -304,8 +307,65 @@ async def test_cancelled_read_leaves_another_read_its_time_for_the_start(site):
     changes = site.connect("web").watch(from_version=1)
     site.stop()
     other = asyncio.ensure_future(changes.next(20))
+    await asyncio.sleep(0)
 
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(anext(changes), 10)
     with pytest.raises(kvorum.UnavailableError):
         await other
+
+
+async def poll(changes, *, read_s, pause_s, times):
+    """Cancel each read after ``read_s``, and raise only the watch's own errors."""
+    for _ in range(times):
+        limit = asyncio.timeout(read_s)
+        try:
+            async with limit:
+                await anext(changes)
+        except TimeoutError:
+            assert limit.expired()
+        await asyncio.sleep(pause_s)
+
+
+@simulated
+async def test_overlapping_cancelled_reads_use_none_of_the_time_for_the_start(site):
+    """Two tasks share the watch, and at each moment one of them waits."""
+    db = site.connect("web")
+    version = await db.client.get_read_version()
+    site.stop()
+    changes = db.watch("k", from_version=version)
+
+    await asyncio.gather(poll(changes, read_s=2, pause_s=0, times=12), poll(changes, read_s=2.3, pause_s=0, times=12))
+    await site.start()
+    await db.set("k", 1)
+
+    assert await values(changes, 1) == [1]
+
+
+@simulated
+async def test_time_for_the_start_begins_anew_for_the_read_that_is_left(site):
+    """The cancelled read was the first one."""
+    changes = site.connect("web").watch(from_version=1)
+    site.stop()
+    first = asyncio.ensure_future(poll(changes, read_s=10, pause_s=0, times=1))
+    await asyncio.sleep(1)
+
+    with pytest.raises(TimeoutError, match="no change"):
+        await changes.next(20)
+    with pytest.raises(kvorum.UnavailableError):
+        await changes.next(10)
+    await first
+
+
+@simulated
+async def test_errors_between_cancelled_reads_reach_the_program(site):
+    """No read lasts until its error arrives."""
+    db = site.connect("web")
+    changes = await db.watch("k").__aenter__()
+    await db.close()
+    with pytest.raises(kvorum.ClientClosedError):
+        await poll(changes, read_s=0, pause_s=0.2, times=5)
+
+    site.stop()
+    with pytest.raises(kvorum.UnavailableError):
+        await poll(site.connect("late").watch("k"), read_s=0, pause_s=1, times=20)
