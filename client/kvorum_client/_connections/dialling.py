@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kvorum_client._base.beside_gevent import is_patched
 from kvorum_client._base.lookup import in_own_thread
-from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S
+from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S, STATUS_OVERDUE_S
 from kvorum_client._connections.connection import TurnedAwayError
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, UnavailableError
 from kvorum_client.results import node_status
@@ -145,6 +145,8 @@ class Dialler:
         self._address, self._monitor, self._timeout_s = address, monitor, timeout_s
         self._stream, self._new, self._on_open = stream, new, on_open
         self._redials: list[Dial] = []
+        self._overdue: list[asyncio.Future[None]] = []
+        """One for each caller whose dial is overdue. `leave` wakes these callers; a new dial still gets its time."""
         self.left: dict[Dial, asyncio.TimerHandle] = {}
         """The dials whose callers have given up, with the timers that end them."""
 
@@ -152,6 +154,13 @@ class Dialler:
     def redials(self) -> int:
         """How many dials are under way beside the first ones."""
         return sum(not dial.task.done() for dial in self._redials)
+
+    def leave(self, now: float) -> None:
+        """The core gives up the dials under way."""
+        self._address.leave_dials(now)
+        if self._address.dials_left_at == now:
+            for given_up in self._overdue:
+                given_up.cancel()
 
     async def dial(self, deadline: Deadline, kind: type[Connection], *, answered: bool = False) -> Connection:
         """Like `connect`, where there is no connection: a failure is the node's, and raises `UnavailableError`."""
@@ -201,7 +210,7 @@ class Dialler:
         under_way = [dials[0].task, *(dial.task for dial in dials if not dial.task.done())]
         wait_s = max(0, min(REDIAL_S, left_s))
         due = clock() + wait_s
-        await asyncio.wait(under_way, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        await self._wait(under_way, wait_s, is_overdue=clock() - begun >= STATUS_OVERDUE_S)
         address.lateness.note(due, clock())
         ended = next((dial for dial in dials if dial.has_succeeded), dials[0])
         if ended.task.done():
@@ -211,6 +220,17 @@ class Dialler:
         if address.is_dial_overdue(due - begun, clock()):
             self._monitor.on_silence()
         return None
+
+    async def _wait(self, tasks: list[asyncio.Task[Connection]], wait_s: float, *, is_overdue: bool) -> None:
+        """Wait until one of the tasks ends, or until the core gives up dials that are overdue."""
+        given_up: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
+        if is_overdue:
+            self._overdue.append(given_up)
+        try:
+            await asyncio.wait((*tasks, given_up), timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            if is_overdue:
+                self._overdue.remove(given_up)
 
     def _end_dials(self, dials: list[Dial], kept: Dial | None) -> None:
         """Discard the other dials. If none was kept, leave the most promising one to the next caller."""

@@ -278,6 +278,10 @@ class NodePool:
         self.address.dialled(serves_calls=bool(self.connections))
         return cast("WatchConnection", connection)
 
+    def leave_dials(self, now: float) -> None:
+        """Have the callers that wait for a dial go to another address."""
+        self._dialler.leave(now)
+
     def _share(self, connection: Connection) -> None:
         """Let a connection take ordinary calls."""
         self._private.remove(connection)

@@ -423,7 +423,7 @@ class LeaderTracker:
         topology = self.topology
         leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # at an old node, each watch has a connection
         if topology.leaves_dials(pool.endpoint, pool.redials, now):
-            pool.address.leave_dials(now)
+            pool.leave_dials(now)
         for watch in pool.watches:
             misplaced = watch.placed_for is not None and topology.misses_leader(watch.placed_for, watch.node_id)
             if misplaced or leaves(watch.node_id, Use.WATCH):

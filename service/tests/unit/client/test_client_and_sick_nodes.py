@@ -14,7 +14,7 @@ from kvorum_client.database.codecs import codec_named
 
 import kvorum
 from kvorum.cluster.changes import Action
-from kvorum_client import KvorumClient
+from kvorum_client import KvorumClient, WatchRange
 from kvorum_client._base import times
 from kvorum_client._connections.connection import Connection
 from kvorum_sim import process, sicknesses
@@ -320,3 +320,25 @@ def test_quiet_program_follows_a_cluster_that_moves(addresses, pause_s):
             await client.set(b"k", b"moved")
 
     simulate(story, "leader", addresses)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(4))
+def test_dial_to_a_frozen_leader_ends_as_soon_as_it_is_given_up(seed):
+    """A waiter for a lock dials the leader like this. The seeds vary the time of the election."""
+
+    async def story(programs):
+        async with programs.client() as client:
+            version = await client.get_read_version()
+            await client.set(b"k", b"v")
+            await asyncio.sleep(0.5)
+            address = client._caller.nodes.pools[f"node-{programs.sick}:9090"].address
+            frozen = asyncio.ensure_future(SICKNESSES["frozen"](programs.world, programs.sick, SICK_S))
+            await asyncio.sleep(0)
+            events, _ = await client.watch(from_version=version).poll([WatchRange(b"k")], version, 10)
+
+            assert events
+            assert asyncio.get_running_loop().time() - address.dials_left_at < times.USUAL_REPLY_S
+            await frozen
+
+    simulate(story, "leader", ALL, seed)
