@@ -35,7 +35,7 @@ def add_options(parser: Parser) -> None:
     """Which rows, how large and how long."""
     parser.add_argument("--only", nargs="+", default=["*"], metavar="PATTERN", help="rows")
     parser.number("--scale", 1.0, "multiplies the numbers of programs, watches and workers")
-    parser.number("--seconds", 10.0, "of a window; a row measures for up to eight windows")
+    parser.number("--seconds", 10.0, "of a window; a row measures for up to eleven windows")
     parser.epilog = "rows:\n" + "\n".join(f"  {name:<17}{row.__doc__}" for name, row in ROWS.items())
 
 

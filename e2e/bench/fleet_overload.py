@@ -36,7 +36,7 @@ class Plan(NamedTuple):
     """The flood begins with the calls that would have piled up in this time."""
 
 
-SHEDDING: Final = (*[Plan(lead_in=1, counted=0.3)] * 2, Plan(lead_in=1, counted=1, calm=1.2))
+SHEDDING: Final = (Plan(lead_in=1, counted=1, calm=1.2),) * 3
 """For the Python client, which begins to shed load only after seconds."""
 QUEUEING: Final = (*[Plan(lead_in=0.1, counted=0.15, backlog=1)] * 6, Plan(lead_in=0.1, counted=1, backlog=1))
 """For clients that never back off. By default, the last flood is longer than a lease."""
@@ -238,7 +238,7 @@ def _flood(row: Row, load: Load, plan: Plan, capacity: float) -> Flood:
 def _twice_the_capacity(
     row: Row, load: Load, at_once: int, plans: tuple[Plan, ...], bundle: int = 1
 ) -> Iterator[Verdict]:
-    """Measure the capacity and the floods in turns. A share of the capacity is the median over the floods."""
+    """Measure the capacity and the floods in turns. A share or a recovery is the median over the floods."""
     row.enter_context(row.cluster.on_own_core())
     holders, light = row.crowd(_hold_lock, BYSTANDERS), row.crowd(_call_lightly, BYSTANDERS)
     term = row.cluster.term()
@@ -255,7 +255,9 @@ def _twice_the_capacity(
     }
     if plans is SHEDDING:  # behind a backlog, no call is in time
         row.figures["share done in time"] = turns.ratio(lambda flood: flood.in_time_per_s).median
-        row.figures["recovery, s"] = floods[-1].recovery_s
+        recoveries = [flood.recovery_s for flood in floods if flood.recovery_s is not None]
+        row.figures["each recovery, s"] = recoveries
+        row.figures["recovery, s"] = statistics.median(recoveries)
     yield at_least("load offered ÷ capacity", statistics.median(flood.offered_share for flood in floods), 1.8)
     yield at_most("load done ÷ capacity (more would be no overload)", row.figures["share done"], 1.7)
     yield _kept_locks(holders)
