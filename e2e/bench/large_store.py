@@ -135,9 +135,11 @@ def compare(harness: Harness, store: Store, side: str, ours: Sequence[Rows], the
     for chore in CHORES:
         if all(chore in rows and not rows[chore].error for rows in (*ours, *theirs)):
             title = f"{store}: seconds of {chore}, {OURS} / {side}"
-            ratio = harness.ratio(title, *([rows[chore].seconds for rows in runs] for runs in (ours, theirs)))
+            harness.ratio(title, *([rows[chore].seconds for rows in runs] for runs in (ours, theirs)))
             if side == TENTH:
-                harness.verdicts.append(verdicts.growth(title, ratio))
+                title += " at equal speed"
+                scaled = ([rows[chore].scaled_seconds for rows in runs] for runs in (ours, theirs))
+                harness.verdicts.append(verdicts.growth(title, harness.ratio(title, *scaled)))
 
 
 def judge(harness: Harness, store: Store, runs: Mapping[str, Sequence[Rows]], limit_mib: float) -> None:

@@ -1,6 +1,7 @@
 """The guards of `bench large-store`, on given figures and on a site without nodes."""
 
 import argparse
+import os
 from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -53,6 +54,12 @@ def test_each_harm_fails_one_guard(side, beyond):
 def test_chore_may_take_13_times_as_long_as_on_a_tenth(seconds, failures):
     """All other figures are at their limits."""
     assert len(_failed({OURS: AT_LIMITS, TENTH: Row(seconds=seconds)})) == failures
+
+
+@pytest.mark.parametrize(("seconds", "speed", "failures"), [(0.5, 2, 0), (0.5, 1.9, 1), (1.9, 0.5, 1)])
+def test_growth_is_judged_at_equal_speed(seconds, speed, failures):
+    """A tenth that ran on quicker cores fails no linear chore, and one on slower cores hides no growth."""
+    assert len(_failed({OURS: AT_LIMITS, TENTH: Row(seconds=seconds, speed=speed)})) == failures
 
 
 @pytest.mark.parametrize("side", [EARLIER, ETCD])
@@ -115,6 +122,17 @@ def test_meter_goes_on_after_a_failed_chore(site):
     row = _measure(meter, lambda: site.keys.remove(0))
 
     assert (row.error, row.lost_writes) == (None, 1)
+
+
+def test_meter_notes_the_speed_and_leaves_the_chore_all_cores(site):
+    """A node inherits the cores of the thread that starts it."""
+    cores = os.sched_getaffinity(0)
+
+    row = _measure(Meter(site))
+
+    assert row.error is None
+    assert 0 < row.speed != Row().speed
+    assert os.sched_getaffinity(0) == cores
 
 
 def test_meter_notices_a_failed_call_and_an_election(site):
