@@ -63,6 +63,7 @@ def test_dead_line_that_comes_back_does_not_block_a_dial():
     ids=["a new dial keeps its time", "an overdue dial ends at once"],
 )
 async def test_end_of_a_dial_that_is_given_up(given_up_after_s, ends_after_s):
+    """An overdue dial ends at once. A new dial keeps its time, because its node may still answer."""
     loop = asyncio.get_running_loop()
     pool = pool_with(lambda *_: loop.create_future())
     began = loop.time()
