@@ -171,18 +171,22 @@ async def test_watch_that_waits_for_its_end_writes_nothing_to_a_closed_socket(ed
 @pytest.mark.slow
 async def test_ended_watches_leave_few_ranges_and_no_garbage(edge, line, ask):
     """Each write would pay for the ranges, and a full collection would stop the loop."""
+    # An earlier test's objects can become garbage at any time. The list keeps their addresses from the watches.
+    earlier_objects = gc.get_objects()
     for number in range(1, 1001):
         ask(number, b"%04d" % number)
         await asyncio.sleep(0)
     await line.replies()
-    while collect_garbage():  # the finalizers of earlier tests' garbage can release more
-        pass
+    earlier_addresses = set(map(id, earlier_objects))
+    del earlier_objects
+    collect_garbage()
     gc.set_debug(gc.DEBUG_SAVEALL)
     try:
         line.connection.connection_lost(None)
         await line.replies()
         collect_garbage()
-        garbage = Counter(type(each) for each in gc.garbage if type(each).__module__.startswith("kvorum."))
+        kinds = (type(each) for each in gc.garbage if id(each) not in earlier_addresses)
+        garbage = Counter(kind for kind in kinds if kind.__module__.startswith("kvorum."))
     finally:
         gc.set_debug(0)
         gc.garbage.clear()
