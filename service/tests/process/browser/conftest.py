@@ -2,6 +2,7 @@
 Chromium, axe-core, and a closed cluster of three nodes.
 
 Playwright occupies the event loop of the main thread, so it ends with each file, before a test of asyncio can run.
+Only a running test imports Playwright, so that an environment without Playwright can collect these files.
 """
 
 import shutil
@@ -9,7 +10,6 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 import pytest
-from playwright.sync_api import sync_playwright
 
 import kvorum
 from kvorum.testing import wait_for
@@ -36,6 +36,8 @@ FLAGS = [
 @pytest.fixture(scope="module")
 def browser():
     """The headless shell, if it is installed: the same engine without a window's interface, at half the cost."""
+    from playwright.sync_api import sync_playwright  # noqa: PLC0415 - only a running test needs Playwright
+
     shell = shutil.which("chromium-headless-shell")
     require(*([] if shell else ["chromium"]), "npm")
     with sync_playwright() as playwright:

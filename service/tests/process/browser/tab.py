@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-from playwright.sync_api import expect
-
 PATIENCE_MS = 60_000
 WIDE, NARROW = {"width": 1360, "height": 800}, {"width": 390, "height": 800}
 TOKENS = {"ops": "b7e1" * 16, "shop": "5a0c" * 16, "reader": "d94f" * 16}
@@ -26,7 +24,13 @@ LOOKS = (
 )
 """Colours, size, and the rules of axe-core that depend on them; at last all rules."""
 
-expect.set_options(timeout=PATIENCE_MS)
+
+def expect(actual):
+    """Playwright's assertions, with more patience."""
+    from playwright import sync_api  # noqa: PLC0415 - only a running test needs Playwright
+
+    sync_api.expect.set_options(timeout=PATIENCE_MS)
+    return sync_api.expect(actual)
 
 
 class Tab:

@@ -3,10 +3,10 @@
 import time
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
 from kvorum_client.tasks.eager import EagerWorker
+from tests.process.browser.tab import expect
 
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 

@@ -1,9 +1,9 @@
 """The console while nodes are killed and come back."""
 
 import pytest
-from playwright.sync_api import expect
 
 from kvorum.testing import LocalCluster
+from tests.process.browser.tab import expect
 from tests.support.starving import starved
 
 

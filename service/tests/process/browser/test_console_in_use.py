@@ -6,11 +6,10 @@ from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
 from tests.process.browser.site import site
-from tests.process.browser.tab import TOKENS
+from tests.process.browser.tab import TOKENS, expect
 
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>&amp;"
 LONG = "a-very-long-name" + "_without_any_break" * 10

@@ -7,9 +7,9 @@ import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
+from tests.process.browser.tab import expect
 from tests.support.caches import use_cache
 
 COOKIE = "q7" * 16

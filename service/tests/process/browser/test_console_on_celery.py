@@ -2,9 +2,7 @@
 
 import time
 
-from playwright.sync_api import expect
-
-from tests.process.browser.tab import TOKENS
+from tests.process.browser.tab import TOKENS, expect
 from tests.support.stored_celery import DIED, broker
 
 MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6

@@ -1,9 +1,9 @@
 """The view of schedules in Chromium."""
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
+from tests.process.browser.tab import expect
 
 MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 

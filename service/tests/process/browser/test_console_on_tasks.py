@@ -6,9 +6,8 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
-from playwright.sync_api import expect
-
 import kvorum
+from tests.process.browser.tab import expect
 from tests.support.stored_tasks import busy_app
 
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>&amp;" + "_without_any_break" * 6

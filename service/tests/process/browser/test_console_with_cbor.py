@@ -5,11 +5,11 @@ import sys
 import uuid
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
 from kvorum.testing import Process, wait_for
 from kvorum_client.tasks.eager import EagerWorker
+from tests.process.browser.tab import expect
 
 ORDER = uuid.UUID(int=7)
 

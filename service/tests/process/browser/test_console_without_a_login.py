@@ -7,11 +7,11 @@ import sys
 import sysconfig
 
 import pytest
-from playwright.sync_api import expect
 
 import kvorum
 from kvorum.testing import LocalCluster, Process, wait_for
 from tests.process.browser.site import site
+from tests.process.browser.tab import expect
 from tests.support.downloads import downloaded
 
 REQUEST = """async ([url, fields, options]) => {

@@ -51,6 +51,17 @@ def test_suites_are_the_whole_collection():
     assert sorted(short + rest + extended) == sorted(whole)
 
 
+@pytest.mark.slow
+def test_browser_tests_are_collected_without_playwright():
+    """The release check names edited test files to the environment with the oldest libraries, which lacks it."""
+    program = "import sys, pytest; sys.modules['playwright'] = None; sys.exit(pytest.main())"
+    files = sorted(ROOT.glob("service/tests/process/browser/test_*.py"))
+
+    listing = output(sys.executable, "-c", program, "--collect-only", "-q", *files)
+
+    assert all(f"{file.name}::" in listing for file in files)
+
+
 @pytest.fixture
 def project(pytester, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
