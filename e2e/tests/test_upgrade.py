@@ -95,7 +95,7 @@ def earlier(version: str, folder: Path) -> tuple[Path, str]:
         ("0.1.0", "plain", None),
         ("0.2.0", "reuse", "require"),
         ("0.5.0", "reuse", "require"),
-        ("0.10.0", "reuse", "require"),
+        ("0.11.0", "reuse", "require"),
     ],
 )
 def test_upgrade_from_an_earlier_release_costs_no_call(
@@ -117,7 +117,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
     assert tls_step(release.kubectl.get("statefulset", NAME)) == step
-    assert ("there is no way back" in notes) is (version != "0.10.0")  # which has today's cluster version
+    assert ("there is no way back" in notes) is (version != "0.11.0")  # which has today's cluster version
     assert ("running without TLS" in notes) is (step is None)
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")
@@ -140,8 +140,8 @@ def follow(heading: str, release: Release, folder: Path, *flags: str) -> None:
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
     ("version", "pin", "cluster_version"),
-    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.10.0", "", 9)],
-    ids=["0.5.0", "0.10.0"],
+    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.11.0", "", 9)],
+    ids=["0.5.0", "0.11.0"],
 )
 def test_upgrade_and_rollback_by_the_manual(
     release: Release, tmp_path: Path, version: str, pin: str, cluster_version: int
