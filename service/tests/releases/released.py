@@ -109,6 +109,11 @@ class Release:
         return self not in EARLIER[: EARLIER.index(TENTH)]
 
     @property
+    def has_findings(self) -> bool:
+        """The file `rebuilt`, fields in `DAMAGED`, and a position and the names of stores in `scan`."""
+        return self not in EARLIER[: EARLIER.index(ELEVENTH)]
+
+    @property
     def has_fences(self) -> bool:
         """On nodes; a `file:` database stays at cluster version 8."""
         return self.cluster_version >= 9

@@ -57,6 +57,7 @@ async def test_last_scan_is_known_and_the_marked_node_stands_aside(release, clus
         assert node.metrics()["kvorum_scan_complete_timestamp_seconds"] == last["time_ms"] / 1000
     assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
     assert damaged.page()["damage"]["cause"] == expected["cause"]
+    assert damaged.page()["damage"]["fault"] == "checksum"
     assert "checksum mismatch" in expected["cause"]
 
 

@@ -23,6 +23,7 @@ from kvorum.testing import Process
 from tests.releases import fences
 from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
 from tests.releases.write_archive import write_archive
+from tests.releases.write_findings import write_findings
 from tests.releases.write_notes import write_notes
 from tests.support import fork_server
 from tests.support.harness import Cluster
@@ -37,6 +38,16 @@ time.time_ns = lambda: now() - 2 * 366 * 86_400 * 10**9
 time.time = lambda: time.time_ns() / 1e9
 del sys.argv[0]
 (runpy.run_module if sys.argv[0] == "kvorum" else runpy.run_path)(sys.argv[0], run_name="__main__")
+"""
+NODE_TWO_YEARS_AGO = f"""
+import contextlib, time
+with contextlib.suppress(ImportError):
+    import kvorum_idl._clock
+    kvorum_idl._clock._time_ns = lambda: time.time_ns()
+{TWO_YEARS_AGO}"""
+"""
+From 0.7.0 on, no patch of `time` reaches a node's clock. The node of a `file:` database keeps the true date: a process
+that the release starts by itself could take the database over, and two years would pass at once.
 """
 
 
@@ -81,7 +92,7 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
         first.arguments = ["-d", str(cluster.data_directory(0)), "-p", str(first.port), "--log-dir", "-"]
         first.environment = {"KVORUM_HTTP__ENABLED": "true", "KVORUM_WAL__SEGMENT_BYTES": "1048576"}
     for node in cluster.nodes:
-        node.program = [*release.python, "-c", TWO_YEARS_AGO, "kvorum"]
+        node.program = [*release.python, "-c", NODE_TWO_YEARS_AGO, "kvorum"]
     endpoints = ",".join(node.endpoint for node in cluster.nodes)
 
     def command(line: str) -> str:
@@ -118,15 +129,23 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     return found
 
 
-def write_nodes_with_notes(release: Release, folder: Path) -> dict:
+def write_three_nodes(release: Release, folder: Path, write) -> dict:
     folder.mkdir()
     cluster = Cluster(folder, 3, SETTINGS, patient=False)
     for node in cluster.nodes:
-        node.program = [*release.python, "-c", TWO_YEARS_AGO, "kvorum"]
+        node.program = [*release.python, "-c", NODE_TWO_YEARS_AGO, "kvorum"]
     try:
-        return asyncio.run(write_notes(cluster))
+        return asyncio.run(write(cluster))
     finally:
         cluster.kill()
+
+
+def write_relocated_findings(release: Release, folder: Path) -> dict:
+    """The relocation comes last, so that no node writes `peers.json` anew."""
+    found = write_three_nodes(release, folder, write_findings)
+    elsewhere = Cluster(folder, 3, SETTINGS, patient=False)
+    back_then(release, "kvorum", "member", "relocate", "--config", elsewhere.config, "--force")
+    return found
 
 
 def write_file_database(release: Release, folder: Path) -> dict:
@@ -201,7 +220,9 @@ def main(name: str) -> None:
         if release.has_celery:
             expected["celery"] = write_celery(release, folder / "celery")
         if release.has_notes:
-            expected["notes"] = write_nodes_with_notes(release, folder / "notes")
+            expected["notes"] = write_three_nodes(release, folder / "notes", write_notes)
+        if release.has_findings:
+            expected["findings"] = write_relocated_findings(release, folder / "findings")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
