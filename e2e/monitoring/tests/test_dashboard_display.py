@@ -32,6 +32,7 @@ pytestmark = [
 LEADER, BACKUP, LIMIT = "kvorum_raft_is_leader", "kvorum_last_backup_timestamp_seconds", "kvorum:backup_max_age:seconds"
 COMMIT, APPLIED, WRITES = "kvorum_raft_commit_index", "kvorum_raft_applied_index", "kvorum_raft_proposals_total"
 SCANNED, REBUILT = "kvorum_scan_complete_timestamp_seconds", "kvorum_node_last_rebuild_timestamp_seconds"
+PASSED = "kvorum_node_read_errors_passed_total"
 FIRST = 1_800_000_000_000_000
 HEALTHY = {
     "up": 1,
@@ -53,6 +54,7 @@ HEALTHY = {
     "kvorum_node_aside": 0,
     "kvorum_node_damaged": 0,
     "kvorum_node_rebuilding": 0,
+    PASSED: 0,
     "kvorum_scan_replicas_differ": 0,
     SCANNED: NOW - 3 * HOUR,
     REBUILT: 0,
@@ -69,11 +71,32 @@ HEALTHY = {
 SURVIVES, AGE = "Failures the cluster survives", "Age of the last backup"
 PLACEMENT, MACHINES = "Placement of the voters", 'kvorum_placement_failures_survived domain="machine"'
 ON_A, ON_B = (f'kvorum_placement_critical domain="machine" name="{name}"' for name in "ab")
-DAMAGE, REPLICAS = "Damaged nodes", "Data of the replicas"
+DAMAGE, READ_ERRORS, REPLICAS = "Damaged nodes", "Passed read errors", "Data of the replicas"
 SCAN_AGE, REBUILD_AGE = "Age of the last complete scan", "Age of the last rebuild"
 NO_DATA = dict.fromkeys(TILES, "gray: no data")
 TWO_KEEP_UP = "green: k-0 keeps up; green: k-1 keeps up"
 NO_WRITES = {f'{WRITES} result="committed"': 7}
+MEMBERS = 'kvorum_raft_members type="voter"'
+ALL_WELL = {
+    DAMAGE: "green: cluster no damage found",
+    READ_ERRORS: "green: cluster none",
+    "Sick nodes": "green: cluster no sick node",
+    REPLICAS: "green: no difference found",
+    REBUILD_AGE: "green: never",
+    "Alarms": "green: 0",
+    "Failed checks": "green: 0",
+    "Smallest free space": "green: 50%",
+}
+"""The tiles that need the word of every member."""
+UNKNOWN = {title: f"gray: {'cluster ' * ('cluster' in text)}unknown" for title, text in ALL_WELL.items()}
+
+
+def _without_last_pod(changes):
+    """k-2 has no samples, not even `up`."""
+    samples = HEALTHY | changes
+    return {name: (*(each if isinstance(each, tuple) else [each] * 2)[:2], None) for name, each in samples.items()}
+
+
 SITUATIONS = {
     "healthy": (
         {},
@@ -111,6 +134,29 @@ SITUATIONS = {
         {"up": (1, 1, None), 'kvorum_build_info version="0.3.0"': (1, 1, None)},
         {"Pods": f"{TWO_KEEP_UP}; red: a member missing"},
     ),
+    "a pod does not answer": (_without_last_pod({}) | {"up": (1, 1, 0)}, UNKNOWN),
+    "a pod has just stopped answering": ({"up": (1, 1, 0)}, UNKNOWN),
+    "a target has vanished": (_without_last_pod({}), UNKNOWN),
+    "a target has vanished, and nobody leads": (_without_last_pod({LEADER: 0, "kvorum_raft_has_leader": 0}), UNKNOWN),
+    "a learner has vanished": ({'kvorum_raft_members type="learner"': 1}, UNKNOWN),
+    "a pod that is no member stands in for a vanished one": ({MEMBERS: (3, 3, 0)}, UNKNOWN),
+    "a pod answers, but not about its state": (_without_last_pod({}) | {"up": 1, MEMBERS: 3}, UNKNOWN),
+    "scaled down": (_without_last_pod({MEMBERS: 2}), ALL_WELL),
+    "a pod waits to join": ({MEMBERS: (2, 2, 0)}, ALL_WELL),
+    "a pod that is cut off still counts a former member": (
+        {MEMBERS: (3, 3, 4), "kvorum_raft_has_leader": (1, 1, 0)},
+        ALL_WELL,
+    ),
+    "trouble beside a silent pod": (
+        _without_last_pod(
+            dict.fromkeys(["kvorum_node_damaged", "kvorum_scan_replicas_differ", "kvorum_node_aside"], (1, 0))
+            | dict.fromkeys(['kvorum_node_sick reason="disk"', 'kvorum_alarm_active type="nospace"'], (1, 0))
+            | {"kvorum_health_check": (0, 1), "kvorum_volume_free_bytes": (14, 50), REBUILT: (NOW - 2 * HOUR, 0)}
+        ),
+        {DAMAGE: "red: k-0 damaged", "Sick nodes": "orange: k-0: disk stepped aside", REPLICAS: "red: differ"}
+        | {"Alarms": "red: 1", "Failed checks": "orange: 1", "Smallest free space": "orange: 14.0%"}
+        | {REBUILD_AGE: "blue: 2 hours, 0 minutes"},
+    ),
     "not scraped": (dict.fromkeys(HEALTHY), NO_DATA),
     "all down": (
         dict.fromkeys(HEALTHY) | {"up": 0},
@@ -140,6 +186,10 @@ SITUATIONS = {
     "two damaged nodes": (
         {"kvorum_node_damaged": (1, 0, 1), "kvorum_node_rebuilding": (1, 0, 0)},
         {DAMAGE: "orange: k-0 rebuilding; red: k-2 damaged"},
+    ),
+    "read errors have passed, on one pod before its first scrape": (
+        {PASSED: (lambda second: 2 * (second == 0), 0, 1)},
+        {READ_ERRORS: "orange: k-0 2; orange: k-2 1", DAMAGE: ALL_WELL[DAMAGE]},
     ),
     "rebuilt": ({REBUILT: (0, NOW - 2 * HOUR, 0)}, {REBUILD_AGE: "blue: 2 hours, 0 minutes"}),
     "replicas differ": ({"kvorum_scan_replicas_differ": (0, 1, 0)}, {REPLICAS: "red: differ"}),
@@ -232,11 +282,18 @@ def _history():
                 yield f"{name}{{{labels}}} {value} {START + 60 * minute}\n"
 
 
+def _two_days():
+    """k-0 had five read errors before the last day. k-1 had them too, and one more since."""
+    for hour in range(-48, 1):
+        for pod, count in enumerate([5, 5 + (hour > -3)]):
+            yield f'{PASSED}{{namespace="db",job="two days",pod="k-{pod}"}} {count} {NOW + hour * HOUR}\n'
+
+
 @pytest.fixture(scope="module")
 def prometheus(tmp_path_factory):
     """It has each situation as a job."""
     folder = tmp_path_factory.mktemp("dashboard")
-    (folder / "samples").write_text("".join([*_samples(), *_history()]) + "# EOF\n")
+    (folder / "samples").write_text("".join([*_samples(), *_history(), *_two_days()]) + "# EOF\n")
     subprocess.run(["promtool", "tsdb", "create-blocks-from", "openmetrics", "samples", "tsdb"], cwd=folder, check=True)
     prometheus = Prometheus(folder, {})
     try:
@@ -273,12 +330,17 @@ def _tile(title, values):
 
 
 def test_tiles_say_what_is_the_case(prometheus, grafana):
-    """Trouble is red or orange, and no tile has a colour or a number without data."""
+    """Trouble is red or orange. No tile has a colour or a number without data, or is green for a silent member."""
     expected = {(job, title): text for job, (_, tiles) in SITUATIONS.items() for title, text in tiles.items()}
 
     shown = grafana([(title, list(_series(prometheus, title, job))) for job, title in expected])["shown"]
 
     assert {key: _tile(key[1], values) for key, values in zip(expected, shown, strict=True)} == expected
+
+
+def test_read_errors_count_for_a_day(prometheus):
+    """A pod may run for months after its storage was repaired."""
+    assert list(_series(prometheus, READ_ERRORS, "two days")) == [("k-1", 1)]
 
 
 @pytest.mark.parametrize("title", ["Commit index per pod", "Applied index per pod"])
