@@ -12,6 +12,7 @@ from kvorum.storage.layout import DAMAGE_MARK, LOG
 
 if TYPE_CHECKING:
     from kvorum.integrity.damage import Damage
+    from kvorum_sim.disk import SimulatedLog
     from kvorum_sim.filesystem import SimulatedFiles
     from kvorum_sim.memory_staging import MemoryStaging
     from kvorum_sim.volume import StoreFolder
@@ -23,8 +24,9 @@ READ_S: Final = 0.02
 class SimulatedMarks:
     """Implements `integrity.damage.Files`. Only the current store has a mark."""
 
-    def __init__(self, staging: MemoryStaging, log_files: SimulatedFiles) -> None:
+    def __init__(self, staging: MemoryStaging, log: SimulatedLog, log_files: SimulatedFiles) -> None:
         self._staging = staging
+        self._log = log
         self._log_files = log_files
 
     @property
@@ -59,6 +61,10 @@ class SimulatedMarks:
         is_unreadable = outage.log if file.startswith(f"{LOG}/") else file in map(self._folder.file_of, outage.tables)
         if is_unreadable:
             raise DamagedDataError(Finding(f"{file} cannot be read", Fault.READ, file))
+
+    def log_keeps(self, file: str) -> bool:
+        """Whether the log still has this segment."""
+        return any(file == f"{LOG}/{segment.path.name}" for segment in self._log.segments())
 
     def _reach_mark(self) -> None:
         if self._folder.volume.outage.mark:

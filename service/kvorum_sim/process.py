@@ -316,7 +316,7 @@ class Process:
         self.links = network.links(node_id, [member.node_id for member in listed.members.members])
         self._watch_links(witness)
         self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
-        self.damage = Damage(SimulatedMarks(self.staging, disk.log.files), "replace its disk", self.logger)
+        self.damage = Damage(SimulatedMarks(self.staging, self.log, disk.log.files), "replace its disk", self.logger)
         dependencies = self._dependencies(chance)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
             ConsensusSettings(

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
 
     from kvorum.cluster.cluster import Cluster
     from kvorum.consensus.consensus import Consensus
-    from kvorum.core.ids import NodeId
     from kvorum.integrity.damage import Damage
     from kvorum_sim.disk import SimulatedLog
     from kvorum_sim.memory_staging import MemoryStaging
@@ -49,22 +48,17 @@ class Process(Protocol):
 
 
 class SimulatedSite:
-    """Implements `rebuild.rebuilder.Site`. Tests set ``groups``, ``free_bytes`` and ``is_log_corrupt``."""
+    """Implements `rebuild.rebuilder.Site`. Tests set ``free_bytes`` and ``is_log_corrupt``."""
 
     def __init__(self, process: Process) -> None:
         self._process = process
         self.last_rebuild_ms = process.disk.last_rebuild_ms
-        self.groups: Sequence[Sequence[NodeId]] = ()
         self.free_bytes = inf
         self.is_log_corrupt = False
 
     def findings(self) -> Sequence[Finding]:
         """Those of the real `Damage`."""
         return self._process.damage.findings
-
-    def differing_groups(self) -> Sequence[Sequence[NodeId]]:
-        """No scan runs here."""
-        return self.groups
 
     def room_bytes(self) -> float:
         """A fault that fills the log's disk or the store's leaves no room."""

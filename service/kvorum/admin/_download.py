@@ -30,6 +30,8 @@ def download(
         AdminError: No node begins to send.
         SnapshotFileError: No node sends a whole snapshot, or the destination fails.
     """
+    if client.has_several_nodes:  # only a backup that names one node may hold outvoted data
+        path += f"{'&' if '?' in path else '?'}prefer_sound=true"
     response = client.open("GET", path)
     while True:
         try:

@@ -105,6 +105,11 @@ class AdminClient:
         self.answered_by = ""
         """HTTP endpoint of the node that the last answer came from."""
 
+    @property
+    def has_several_nodes(self) -> bool:
+        """Whether another node can be asked after a refusal."""
+        return len(self._https) > 1
+
     def pass_over(self) -> bool:
         """From now on, ask only the nodes after the one that has answered last; False if there are none."""
         rest = self._https[self._https.index(self.answered_by) + 1 :]

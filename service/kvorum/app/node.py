@@ -222,7 +222,6 @@ class Node:
             self.stores,
             self.log,
             findings=lambda: self.damage.findings,
-            differing_groups=lambda: self.scan.differing_groups() if self.scan is not None else [],
             room_bytes=self._volume.room_bytes,
             announce=self._announce,
         )
@@ -376,6 +375,7 @@ class Node:
 
         self.scan = create_scan(self, interval_s, self._wall_ms, self._logger)
         handlers[frames.SCAN] = self.scan.note_received
+        self.cluster.membership.differences = self.scan.differences
         if self.scaler is not None:
             self.scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)
 

@@ -28,7 +28,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.integrity.damage import with_advice
 from kvorum.observe.logging import configure_logging, stop_logging
-from kvorum.observe.sickness import advise_on_fatal_damage
+from kvorum.observe.sickness import advise_for_place, advise_on_fatal_damage
 from kvorum.storage.ownership import hand_over_to_parent, make_directories
 from kvorum.storage.pin import explained
 
@@ -61,13 +61,14 @@ _M_MMAP_THRESHOLD: Final = -3
 log = structlog.get_logger("kvorum.app")
 
 
-def die(error: BaseException) -> None:
+def die(settings: Settings, error: BaseException) -> None:
     """End this process now, from any thread; never returns."""
     expected = isinstance(error, StartupError)
+    reason = advise_for_place(str(error), settings.pod, settings.node_id)
     if expected:
-        print(f"kvorum: {error}", file=sys.stderr)
+        print(f"kvorum: {reason}", file=sys.stderr)
     elif isinstance(error, KvorumError):
-        log.critical("this node stops", reason=str(error))
+        log.critical("this node stops", reason=reason)
     else:
         log.critical("this node stops: a defect", error=explained(repr(error)), exc_info=error)
     stop_logging()
@@ -104,7 +105,7 @@ def _watch_signals(stop: asyncio.Event, opened: Callable[[], Node | None]) -> No
 
 async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[Node], Pages] | None) -> None:
     loop = asyncio.get_running_loop()
-    loop.set_exception_handler(partial(_unhandled, die))
+    loop.set_exception_handler(partial(_unhandled, partial(die, settings)))
     for warning in warnings:
         log.warning("configuration", note=warning)
     log.info(
@@ -121,7 +122,7 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
         loop.add_signal_handler(number, stop.set)
     node: Node | None = None
     _watch_signals(stop, lambda: node)
-    node = await open_node(settings, die, stop)
+    node = await open_node(settings, partial(die, settings), stop)
     if node is None:
         log.info("stopped", node_id=settings.node_id)
         return
@@ -158,7 +159,7 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
         advised = with_advice(error, advise_on_fatal_damage(settings.pod, settings.node_id))
         if not isinstance(advised, KvorumError):
             raise
-        print(f"kvorum: {advised}", file=sys.stderr)
+        print(f"kvorum: {advise_for_place(str(advised), settings.pod, settings.node_id)}", file=sys.stderr)
         return ExitCode.FAILED
     finally:
         stop_logging()

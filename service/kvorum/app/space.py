@@ -145,7 +145,7 @@ class _Waiting:
         """Nothing: every reclaim is refused."""
         return {}
 
-    async def snapshot(self, *, stale: bool) -> Refusal:  # noqa: ARG002 - the port's shape
+    async def snapshot(self, *, stale: bool, prefer_sound: bool = False) -> Refusal:  # noqa: ARG002 - the port's shape
         """Refuse: the data is not open."""
         return self._refusal()
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
+from kvorum.core.damage import Fault
 from kvorum.observe.sickness import describe_difference
 from kvorum.rebuild.report import Phase
 
@@ -29,6 +30,11 @@ def difference_lines(pages: Pages) -> list[str]:
     """Which replicas differ, according to the scans."""
     found = (page.get("scan", {}).get("differing_groups") for page in pages.values())
     return sorted({describe_difference(groups) for groups in found if groups})
+
+
+def has_bad_file(page: Mapping[str, Any]) -> bool:
+    """An outvoted node is damaged too, but can read all its data."""
+    return "damage" in page and page["damage"].get("fault") != Fault.OUTVOTED
 
 
 def damage_lines(pages: Pages) -> list[str]:

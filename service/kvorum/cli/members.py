@@ -38,7 +38,13 @@ PeerEndpoint = Annotated[
 ]
 Force = Annotated[
     bool,
-    typer.Option("--force", help="Make the change even if too few voters answer, or if the node is up or far behind."),
+    typer.Option(
+        "--force",
+        help=(
+            "Make the change even if too few voters answer, if no sound copy of the data is left, or if the node is up "
+            "or far behind."
+        ),
+    ),
 ]
 _QUICK: Final = cluster(timeout_option(10.0, "Seconds the change may take."))
 _CHANGE: Final = cluster(timeout_option(30.0, "Seconds the change may take."))

@@ -18,7 +18,7 @@ from kvorum.rebuild.report import Phase
 POLL_S: Final = 0.5
 
 _OTHER_WAY: Final = (
-    "Start the nodes that are down, and finish an upgrade. If damage keeps a node from starting, see "
+    "Start the nodes that are down. If damage keeps a node from starting, or an upgrade waits for a damaged node, see "
     "docs/operations/rebuild.md#if-the-command-refuses"
 )
 _GOES_ON: Final = "the rebuild may go on: kvorum status shows it"

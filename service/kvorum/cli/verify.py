@@ -7,12 +7,13 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.admin.client import HTTP_HINT, AdminError
+from kvorum.cli._minority import Minority
 from kvorum.cli._outsiders import warn_of_former_members
-from kvorum.cli._soundness import damage_lines
+from kvorum.cli._soundness import damage_lines, has_bad_file
 from kvorum.cli.declare import command
 from kvorum.cli.hash_request import PAGE_TIMEOUT_S, HashRequest, NoHashError
 from kvorum.cli.nodes import Asked
-from kvorum.cli.output import console, print_json
+from kvorum.cli.output import console, note, print_json
 from kvorum.cli.progress import progress
 from kvorum.cli.status import two_leaders
 from kvorum.cli.status_pages import must_be_one_cluster, visit
@@ -44,6 +45,7 @@ class Verdict:
     hashes: dict[str, str]
     not_asked: dict[str, AdminError] = field(default_factory=dict)
     """Why the other nodes could not be asked."""
+    minority: Minority = field(default_factory=Minority)
 
     @property
     def equal(self) -> bool | None:
@@ -109,8 +111,8 @@ async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verd
         answers = await asyncio.gather(*(asyncio.to_thread(_read_page, node) for node in nodes))
         nodes, pages = _sort_out(nodes, answers, not_asked)
         must_be_one_cluster(pages)
-        if damage := damage_lines(pages):
-            raise KvorumError("\n".join(damage))
+        if any(map(has_bad_file, pages.values())):
+            raise KvorumError("\n".join(damage_lines(pages)))
         applied = max(int(page["applied_index"]) for page in pages.values())
         now = loop.time()
         seen, last = last, (now, applied)
@@ -120,7 +122,7 @@ async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verd
         nodes, hashes = _sort_out(nodes, await _hashes_at(nodes, applied, shows_progress=shows_progress), not_asked)
         states = {endpoint: state_hash for endpoint, state_hash in hashes.items() if state_hash is not None}
         if len(states) == len(hashes):
-            return Verdict(applied, states, not_asked)
+            return Verdict(applied, states, not_asked, Minority.of(states, pages))
         await asyncio.sleep(ROUND_PAUSE_S)
     text = (
         "the nodes never reached one common index, because of many writes or a node that lags behind; try again later"
@@ -171,10 +173,14 @@ async def verify(target: Target) -> int:
                 "equal": verdict.equal,
                 "hashes": verdict.hashes,
                 "not_asked": {endpoint: str(why) for endpoint, why in verdict.not_asked.items()},
+                "outvoted": verdict.minority.outvoted,
+                "leader_id": verdict.minority.leader,
             }
         )
     else:
         _print(verdict)
+        for line in verdict.minority.advice():
+            note(line)
     if verdict.equal is None:
         return ExitCode.INCOMPLETE
     return ExitCode.DONE if verdict.equal else ExitCode.FAILED

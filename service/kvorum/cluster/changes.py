@@ -2,7 +2,7 @@
 Computes the configuration that a change of the members leads to, or why the change is refused. Pure.
 
 Voters change one at a time (Raft dissertation 4.1), and only if enough of the remaining ones can be reached: the
-cluster would stop with a configuration that its own voters cannot commit.
+cluster would stop with a configuration that its own voters cannot commit. A sound copy of the data must remain too.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from kvorum.core.cluster import Configuration, Member
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from kvorum.cluster.copies import Copies
     from kvorum.core.ids import Index, NodeId
 
 MEMBERS_MAX: Final = 64
@@ -49,7 +50,7 @@ class Change:
     client_endpoint: str = ""
     peer_endpoint: str = ""
     force: bool = False
-    """Do it although too few voters can be reached, or the learner is far behind."""
+    """Do it although too few voters can be reached, no sound copy is left, or the learner is far behind."""
 
     def as_json(self) -> dict[str, Any]:
         """JSON values for a frame to the leader."""
@@ -102,6 +103,7 @@ class Facts:
     matches: Mapping[NodeId, Index]
     reachable: frozenset[NodeId] = field(default=frozenset())
     """Members heard a moment ago, the leader included."""
+    copies: Copies | None = None
 
 
 class Plan(NamedTuple):
@@ -143,8 +145,18 @@ def plan(current: Configuration, change: Change, facts: Facts, *, again: bool = 
         raise ValueError(msg)
     if found.following is None or change.force or found.following.voters == current.voters:
         return found
-    flaw = quorum_flaw(found.following, facts.reachable)
+    flaw = voters_flaw(current, found.following, facts.reachable, facts.copies)
     return Plan(None, flaw, ok=False) if flaw else found
+
+
+def voters_flaw(
+    current: Configuration, following: Configuration, reachable: frozenset[NodeId], copies: Copies | None
+) -> str | None:
+    """Why the voters may change only by force; None if they may."""
+    if flaw := quorum_flaw(following, reachable):
+        return flaw
+    flaw = None if copies is None else copies.flaw(current.voters, following.voters)
+    return f"{flaw}. Force the change only if you can do without that data" if flaw else None
 
 
 def _endpoint_flaw(current: Configuration, node_id: NodeId, client: str, peer: str) -> str | None:

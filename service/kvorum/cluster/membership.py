@@ -9,11 +9,13 @@ the change was made in between, that is a success.
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from itertools import count, product
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cluster.changes import Action, Change, Facts, Outcome, plan, quorum_flaw
-from kvorum.cluster.seats import Peer, next_step
+from kvorum.cluster.changes import Action, Change, Facts, Outcome, plan, voters_flaw
+from kvorum.cluster.copies import Copies, Differences
+from kvorum.cluster.seats import Peer, Step, next_step
 from kvorum.consensus.base import frames
 from kvorum.consensus.handover import DONE, FAILED, Handover
 from kvorum.consensus.upkeep.versions import Versions
@@ -22,7 +24,7 @@ from kvorum.core.errors import RemoteError
 from kvorum.observe.metrics import Metric
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     import structlog
 
@@ -66,6 +68,10 @@ class Membership:
             own_max=consensus.settings.cluster_version_max,
         )
         self.handover = Handover(consensus, logger)
+        self.differences: Callable[[], Differences] = Differences
+        """Asks the scan, if this node has one."""
+        self._held_back: str | None = None
+        """Why this leader has last held back a change of its own."""
         self._numbers = count(first_number)
         self._answers: dict[int, asyncio.Future[Outcome | None]] = {}
         self._served: set[tuple[NodeId, int]] = set()
@@ -75,6 +81,14 @@ class Membership:
         self._changes: dict[tuple[str, str], int] = dict.fromkeys(
             product([action for action in Action if action != Action.TRANSFER], (DONE, FAILED)), 0
         )
+
+    def copies(self, answering: frozenset[NodeId]) -> Copies:
+        """What this node knows of the members' data."""
+        return Copies.of(answering, self._consensus.health.damaged(), self.differences())
+
+    def _confirmed_copies(self, reachable: frozenset[NodeId]) -> Copies:
+        """Only a member that has just said so counts as sound. The first call asks the members."""
+        return self.copies(reachable & self._consensus.health.ask_for_damage())
 
     # --- asking, on any node ---
 
@@ -202,7 +216,7 @@ class Membership:
                 moved = await self.handover.request(change.node_id)
                 outcome = None if moved is None else Outcome(*moved, self._standing.members)
             else:
-                if change.action == Action.REMOVE and change.node_id == self._standing.node_id:
+                if self._removes_this_node(change):
                     await self.handover.hand_over(why="removal")
                 outcome = await self._propose(change, deadline, again=again)
         finally:
@@ -212,6 +226,14 @@ class Membership:
                 self._changes[change.action, DONE if outcome.ok else FAILED] += 1
             self._logger.info("membership request", action=change.action, ok=outcome.ok, text=outcome.text)
         return outcome
+
+    def _removes_this_node(self, change: Change) -> bool:
+        """False if this leader will refuse for the sake of its copy: a damaged heir would only hand back."""
+        standing, consensus = self._standing, self._consensus
+        if change.action != Action.REMOVE or change.node_id != standing.node_id:
+            return False
+        voters, copies = set(standing.members.voters), self.copies(consensus.contacts.reachable(consensus.clock()))
+        return change.force or copies.flaw(voters, voters - {standing.node_id}) is None
 
     async def _propose(self, change: Change, deadline: float, *, again: bool) -> Outcome | None:
         """Wait until the change can be made, append it, and wait until it is applied here."""
@@ -224,14 +246,16 @@ class Membership:
             refused = machine.change_refused()
             if refused is None:
                 reachable = consensus.contacts.reachable(now, now - asked_at if replaces else None)
-                facts = Facts(standing.node_id, machine.last_index, machine.matches(), reachable)
+                copies = self.copies(reachable)
+                facts = Facts(standing.node_id, machine.last_index, machine.matches(), reachable, copies)
                 found = plan(machine.configuration, change, facts, again=again)
                 if found.following is None:
                     return Outcome(found.ok, found.text, machine.configuration)
                 if not change.force and found.following.voters != machine.configuration.voters:
                     # Count only nodes heard since the request: others may have died. Live nodes are heard within a
                     # heartbeat.
-                    refused = quorum_flaw(found.following, consensus.contacts.reachable(now, now - asked_at))
+                    heard = consensus.contacts.reachable(now, now - asked_at)
+                    refused = voters_flaw(machine.configuration, found.following, heard, self._confirmed_copies(heard))
                 if refused is None:
                     index = machine.last_index + 1
                     consensus.manager.propose_configuration(found.following)
@@ -269,11 +293,20 @@ class Membership:
             return
         # Nobody waits for this change, so be strict: only members heard just now count.
         reachable = consensus.contacts.reachable(now, consensus.settings.timings.election_timeout_s)
-        step = next_step(machine.configuration, standing.node_id, self._seen(machine, now), reachable)
+        keeps_sound_copy = partial(self._keeps_sound_copy, reachable)
+        step = next_step(machine.configuration, standing.node_id, self._seen(machine, now), reachable, keeps_sound_copy)
         if step is not None:
             self._changes[step.action, DONE] += 1
             self._logger.info("membership changes", action=step.action, node=step.node_id, reason=step.why)
             consensus.manager.propose_configuration(step.following)
+
+    def _keeps_sound_copy(self, reachable: frozenset[NodeId], step: Step) -> bool:
+        voters, remaining = self._standing.members.voters, step.following.voters
+        before, self._held_back = self._held_back, self.copies(reachable).flaw(voters, remaining)
+        if self._held_back not in (None, before):
+            text = "a member keeps its seat for the sake of its data"
+            self._logger.warning(text, node=step.node_id, action=step.action, reason=self._held_back)
+        return self._confirmed_copies(reachable).flaw(voters, remaining) is None
 
     def _seen(self, machine: Machine, now: float) -> dict[NodeId, Peer]:
         """What the nodes at the members' endpoints report about themselves."""

@@ -15,7 +15,7 @@ from kvorum.cluster.changes import Action, quorum_flaw, with_member
 from kvorum.core.cluster import Configuration
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from kvorum.core.ids import Incarnation, NodeId
 
@@ -41,10 +41,16 @@ class Step(NamedTuple):
     action: str
     node_id: NodeId
     why: str
+    gives_up_copy: bool = False
+    """The data directory of a voter can never be a member again."""
 
 
 def next_step(
-    configuration: Configuration, own: NodeId, peers: Mapping[NodeId, Peer], reachable: frozenset[NodeId]
+    configuration: Configuration,
+    own: NodeId,
+    peers: Mapping[NodeId, Peer],
+    reachable: frozenset[NodeId],
+    keeps_sound_copy: Callable[[Step], bool] = lambda _: True,
 ) -> Step | None:
     """
     The most urgent change that the cluster can commit now; None if there is nothing to change.
@@ -54,6 +60,7 @@ def next_step(
         own: The leader.
         peers: By node id; only peers with a working link.
         reachable: Members heard just now, the leader included. A quorum of the next configuration must be among them.
+        keeps_sound_copy: Whether the voters that remain after a step have one (`copies`).
     """
     steps = [
         step
@@ -62,7 +69,8 @@ def next_step(
         if (step := _step(configuration, member.node_id, peer)) is not None
     ]
     steps.sort(key=lambda step: (_ORDER.index(step.action), -step.node_id))
-    return next((step for step in steps if quorum_flaw(step.following, reachable) is None), None)
+    possible = (step for step in steps if quorum_flaw(step.following, reachable) is None)
+    return next((step for step in possible if not step.gives_up_copy or keeps_sound_copy(step)), None)
 
 
 _ORDER = (Action.REPLACE, Action.REMOVE, Action.PROMOTE)
@@ -75,7 +83,7 @@ def _step(configuration: Configuration, node_id: NodeId, peer: Peer) -> Step | N
         if peer.holds_nothing and (not member.incarnation or peer.predecessor_silent):
             why = "an empty data directory takes the seat, as a learner"
             learner = replace(member, voter=False, incarnation=peer.incarnation)
-            return Step(with_member(configuration, learner), Action.REPLACE, node_id, why)
+            return Step(with_member(configuration, learner), Action.REPLACE, node_id, why, member.voter)
         if not peer.holds_nothing and configuration.seats(node_id, peer.incarnation):
             # The cluster was formed by an earlier release, which records the directories later.
             return Step(
@@ -87,7 +95,8 @@ def _step(configuration: Configuration, node_id: NodeId, peer: Peer) -> Step | N
         return Step(with_member(configuration, replace(member, voter=False)), Action.REPLACE, node_id, why)
     if peer.leaving:
         following = Configuration(tuple(m for m in configuration.members if m.node_id != node_id))
-        return Step(following, Action.REMOVE, node_id, "it has asked to leave") if following.voters else None
+        why = "it has asked to leave"
+        return Step(following, Action.REMOVE, node_id, why, member.voter) if following.voters else None
     if peer.caught_up and not member.voter and not peer.doubted:
         return Step(
             with_member(configuration, replace(member, voter=True)), Action.PROMOTE, node_id, "it has caught up"

@@ -42,8 +42,14 @@ class Handover:
         machine = standing.machine
         if machine is None or not standing.may_serve or self._flaw(machine, None) is not None:
             return
+        chosen = self._choose(machine, heir)
+        if chosen is not None or not consensus.health.rebuilding():  # leadership would end a peer's rebuild
+            await self._transfer(machine, chosen, why)
+
+    async def _transfer(self, machine: Machine, chosen: NodeId | None, why: str) -> None:
+        consensus, standing = self._consensus, self._standing
         end = consensus.clock() + 2 * consensus.settings.timings.election_timeout_s
-        consensus.manager.feed(TransferAsked(self._choose(machine, heir)))
+        consensus.manager.feed(TransferAsked(chosen))
         # If the transfer fails, this node goes on leading; if it succeeds, there is no known leader for a moment.
         while consensus.clock() < end and (machine.leader is None or machine.transferring_to is not None):  # noqa: ASYNC110 - a poll per tick, and rare
             await asyncio.sleep(LOOK_S)

@@ -115,7 +115,7 @@ class Health:
         if standing.is_leader:
             self._led_at = now
         step_s = meter.look(now, consensus.ticker.late_s, sample)
-        if standing.verdict is not HEALTHY or standing.is_damaged or meter.waits or self._misses_somebody(now):
+        if self._has_news() or meter.waits or self._misses_somebody(now):
             self._doubt_until = now + DOUBT_S
         if now >= self._doubt_until:
             self._unanswered_s.clear()
@@ -125,6 +125,10 @@ class Health:
         self._spare_if_damaged(now)
         if now >= self._ask_at:
             self._ask(now)
+
+    def _has_news(self) -> bool:
+        standing = self._standing
+        return standing.verdict is not HEALTHY or standing.is_damaged or standing.rebuilds
 
     def _spare_if_damaged(self, now: float) -> None:
         """Keep a damaged node unready while it stands aside, or has just started and cannot know yet."""
@@ -182,7 +186,10 @@ class Health:
         if leader is not None and not standing.is_leader:
             silent_s = max(now - self._contacts.leader_heard, self._unanswered_s.get(leader, 0.0))
             leader = leader if silent_s < self._missed_s + self._meter.distance_s(leader) else None
-        parts = frames.encode_vitals(stamp, Vitals(self._meter.told(now), *standing.verdict[:3], can_lead, leader))
+        waits, verdict = self._meter.told(now), standing.verdict[:3]
+        parts = frames.encode_vitals(
+            stamp, Vitals(waits, *verdict, can_lead, leader, standing.is_damaged, standing.rebuilds)
+        )
         for peer in peers:
             links.send(peer, kind, parts, urgent=True)
 
@@ -198,6 +205,31 @@ class Health:
         elif stamp <= now:
             self._unanswered_s.pop(peer, None)
             self.round_trip(peer, now - stamp)
+
+    def damaged(self) -> set[NodeId]:
+        """The members that say so now, perhaps this node too."""
+        own = {self._standing.node_id} if self._standing.is_damaged else set()
+        return own | {peer for peer, told in self._recent_vitals().items() if told.is_damaged}
+
+    def rebuilding(self) -> set[NodeId]:
+        """The peers that build a new store."""
+        return {peer for peer, told in self._recent_vitals().items() if told.rebuilds}
+
+    def _recent_vitals(self) -> dict[NodeId, Vitals]:
+        contacts, now = self._contacts, self._clock()
+        return {peer: told for peer in contacts.vitals if (told := contacts.told(peer, now)) is not None}
+
+    def ask_for_damage(self) -> frozenset[NodeId]:
+        """
+        Ask the peers for a while. Returns the members of which `damaged` is certain: their processes have just told.
+
+        A peer that has just started counts for the quorum before it has told of its damage.
+        """
+        now = self._clock()
+        self._doubt_until = now + DOUBT_S
+        answered = (peer for peer, (told_at, _) in self._contacts.vitals.items() if now - told_at < CUT_S)
+        cannot_tell = (peer for peer, report in self._contacts.reports.items() if not report.tells_vitals)
+        return frozenset((self._standing.node_id, *answered, *cannot_tell))
 
     def round_trip(self, peer: NodeId, trip_s: float) -> None:
         """A peer has answered a question after this time."""
@@ -289,9 +321,11 @@ class Health:
         return sorted((peer for peer in self._others() if matches.get(peer, -inf) >= least), key=lambda p: -matches[p])
 
     def heir(self) -> NodeId | None:
-        """For a leader that leaves while a peer is sick: the voter that should take over."""
-        peers = list(filter(self._answers, self._caught_up()))
-        return min(peers, key=self._unfitness) if any(self._unfitness(peer)[1] for peer in peers) else None
+        """For a leader that leaves while a peer is sick or rebuilds: the voter that should take over."""
+        rebuilding = self.rebuilding()
+        peers = [peer for peer in self._caught_up() if self._answers(peer) and peer not in rebuilding]
+        has_to_choose = rebuilding or any(self._unfitness(peer)[1] for peer in peers)
+        return min(peers, key=self._unfitness, default=None) if has_to_choose else None
 
     def _unfitness(self, peer: NodeId) -> tuple[bool, bool]:
         """Whether a peer cannot lead, and whether it is sick. A healthy peer has usually told nothing."""

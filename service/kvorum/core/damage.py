@@ -11,12 +11,14 @@ TABLE_SUFFIX: Final = ".sst"
 
 
 class Fault(StrEnum):
-    """What has gone wrong with a file."""
+    """What has gone wrong with a node's data. Reports name the first of these that a node has."""
 
     CHECKSUM = "checksum"
     """A checksum or a size is wrong. That is evidence about the bytes, so it lasts."""
     READ = "read"
     """A read has failed. That is evidence about one moment, so it may pass."""
+    OUTVOTED = "outvoted"
+    """The scan has found that a majority agrees on other data. No file is at fault."""
 
 
 class Finding(NamedTuple):
@@ -32,7 +34,7 @@ class Finding(NamedTuple):
     @property
     def may_be_in_table(self) -> bool:
         """Whether a compaction could meet the damage."""
-        return not self.file or self.file.endswith(TABLE_SUFFIX)
+        return self.fault != Fault.OUTVOTED and (not self.file or self.file.endswith(TABLE_SUFFIX))
 
 
 class DamagedDataError(StorageFailedError):
@@ -48,7 +50,7 @@ class Condition:
 
     SOUND: Final = "sound"
     DAMAGED: Final = "damaged"
-    """Only the reads that meet the damage fail."""
+    """Only the reads that meet the damage fail. On an outvoted node, those reads give wrong answers."""
     STUCK: Final = "stuck"
     """Damage keeps the node from applying entries. The node still votes, and stores the log."""
 
@@ -61,6 +63,16 @@ class DamageMonitor(Protocol):
     @property
     def may_be_in_table(self) -> bool:
         """Whether a compaction could meet known damage. RocksDB would then refuse all writes."""
+        ...
+
+    @property
+    def is_outvoted(self) -> bool:
+        """Whether the scan has found that a majority agrees on other data."""
+        ...
+
+    @property
+    def has_bad_file(self) -> bool:
+        """Whether a file has a wrong checksum, or cannot be read."""
         ...
 
     def report_if_damage(self, error: BaseException) -> bool:
@@ -80,7 +92,7 @@ class Unmonitored:
     """The `DamageMonitor` for parts that run without a node: every error stays an error."""
 
     condition: str = Condition.SOUND
-    may_be_in_table = False
+    may_be_in_table = is_outvoted = has_bad_file = False
 
     def report_if_damage(self, error: BaseException) -> bool:  # noqa: ARG002 - the protocol's name
         """Nothing counts as damage."""

@@ -2,7 +2,7 @@
 Decides whether this node is sound, damaged or stuck (docs/design.md#damaged-nodes).
 
 A damaged node keeps running for the sake of its vote. Storage can also fail reads on all nodes at once, and come back.
-So a failed read counts only until the file can be read again.
+So a failed read counts only until the file can be read again. A replica that the scan has outvoted is damaged too.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
 from kvorum.core.errors import REBUILD, StorageFailedError
 from kvorum.integrity.mark import UNKNOWN_CAUSE, decode_mark, encode_mark
-from kvorum.observe.metrics import Metric, gauge
+from kvorum.observe.metrics import Metric, counter, gauge
 from kvorum.storage.faults import damage_behind, is_like_an_outage
-from kvorum.storage.layout import DAMAGE_MARK, STORE_NAME
+from kvorum.storage.layout import DAMAGE_MARK, LOG, STORE_NAME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Iterator
@@ -28,7 +28,16 @@ READ_AGAIN_S: Final = 3.0
 READ_AGAIN_FACTOR: Final = 10
 """The pause after unreadable files were tried: these seconds, and at least so many times as long as the attempt."""
 
-_KEEP_THE_VOLUME: Final = "Keep the volume, and see docs/operations/damage.md#a-read-that-fails"
+_IF_IT_LASTS: Final = (
+    "Keep the volume during an outage (docs/operations/damage.md#a-read-that-fails). A file that stays unreadable on "
+    "working storage is damaged: btrfs, ZFS and a bad sector report damage in this way. Only then"
+)
+_SAVE_FIRST: Final = (
+    "this node may still hold the only right copy, so first save a backup from it "
+    "(docs/operations/runbooks.md#kvorumreplicasdiffer). Then"
+)
+
+_OUTVOTED: Final = Finding("a scan has found that it differs from the data on which a majority agrees", Fault.OUTVOTED)
 
 _UNREAD_MARK: Final = Finding(UNKNOWN_CAUSE, Fault.READ, DAMAGE_MARK)
 """Stands for the findings of a mark that cannot be read itself."""
@@ -52,6 +61,10 @@ class Files(Protocol):
 
     async def read_again(self, file: str) -> None:
         """Read a file past the caches. Raises DamagedDataError unless the file is readable, or no longer needed."""
+        ...
+
+    def log_keeps(self, file: str) -> bool:
+        """Whether the log still has this segment."""
         ...
 
 
@@ -80,7 +93,7 @@ def with_advice(error: BaseException, advice: str) -> BaseException:
     if (finding := damage_behind(error)) is None:
         return error
     if finding.fault == Fault.READ:
-        advice = f"check the storage, and start the node again once the storage works. {_KEEP_THE_VOLUME}"
+        advice = f"check the storage, and start the node again once the storage works. {_IF_IT_LASTS}: {advice}"
     return DamagedDataError(finding, f"the data of this node is damaged: {finding.cause}; {advice}")
 
 
@@ -110,6 +123,7 @@ class Damage:
         self._is_saved = True
         self._reading: asyncio.Task[None] | None = None
         self._read_at = -inf
+        self._passed_total = 0
 
     def attach(self, member: Member) -> None:
         """Take up the mark of an earlier process. Call it once, before anything else."""
@@ -122,8 +136,18 @@ class Damage:
 
     @property
     def findings(self) -> list[Finding]:
-        """The lasting ones first."""
-        return sorted(self._findings.values(), key=lambda finding: finding.fault == Fault.READ)
+        """In the order of `Fault`."""
+        return [finding for fault in Fault for finding in self._findings.values() if finding.fault == fault]
+
+    @property
+    def is_outvoted(self) -> bool:
+        """Whether the scan has found that a majority agrees on other data."""
+        return (_OUTVOTED.fault, _OUTVOTED.file) in self._findings
+
+    @property
+    def has_bad_file(self) -> bool:
+        """Whether a file has a wrong checksum, or cannot be read."""
+        return any(finding.fault != Fault.OUTVOTED for finding in self._findings.values())
 
     @property
     def may_be_in_table(self) -> bool:
@@ -135,7 +159,7 @@ class Damage:
     @property
     def gains_by_giving_up(self) -> bool:
         """Whether peers or a restart can replace a store that takes no writes. Otherwise its reads are all there is."""
-        only_reads_failed = all(finding.fault == Fault.READ for finding in self._findings.values())
+        only_reads_failed = all(finding.fault != Fault.CHECKSUM for finding in self._findings.values())
         return self._member.can_leave_work_to_peers or only_reads_failed
 
     def report_if_damage(self, error: BaseException) -> bool:
@@ -147,6 +171,16 @@ class Damage:
         if folder == self._files.store or not STORE_NAME.fullmatch(folder):
             self._mark(finding)
         return True
+
+    def take_verdict(self, store: str, *, is_outvoted: bool) -> None:
+        """Mark the node as the scan has judged a store, unless a snapshot has replaced that store."""
+        if store != self._files.store or is_outvoted == self.is_outvoted:
+            return
+        if is_outvoted:
+            self._mark(_OUTVOTED)
+        else:
+            self._logger.info("no majority outvotes this node any more")
+            self._remove(self._findings[_OUTVOTED.fault, _OUTVOTED.file])
 
     @contextlib.contextmanager
     def tolerated(self) -> Iterator[None]:
@@ -198,9 +232,11 @@ class Damage:
         return {"damage": {"cause": finding.cause, "advice": self._advice_on(finding), "fault": finding.fault.value}}
 
     def metrics(self) -> Iterable[Metric]:
-        """Whether the node is marked."""
-        text = "1 if this node has found a wrong checksum in its files, or while it cannot read one of them."
+        """Whether the node is marked, and how often a mark has passed."""
+        text = "1 if this node has found a wrong checksum, while it cannot read a file, or if a scan has outvoted it."
         yield gauge("kvorum_node_damaged", text, self.condition != Condition.SOUND)
+        text = "Files that this node could not read, and that were readable again or no longer needed afterwards."
+        yield counter("kvorum_node_read_errors_passed_total", text, self._passed_total)
 
     # --- findings ---
 
@@ -231,8 +267,9 @@ class Damage:
 
     def _advice_on(self, finding: Finding) -> str:
         if finding.fault == Fault.READ:
-            return f"check the storage: the node recovers by itself once it can read the file. {_KEEP_THE_VOLUME}"
-        return self._advice
+            lasting = f"{_IF_IT_LASTS} {self._advice}"
+            return f"check the storage: the node recovers by itself once it can read the file. {lasting}"
+        return f"{_SAVE_FIRST} {self._advice}" if finding.fault == Fault.OUTVOTED else self._advice
 
     # --- the mark ---
 
@@ -249,15 +286,23 @@ class Damage:
                 self._files.write_mark(self._store, encode_mark(self.findings))
                 self._is_saved = True
 
-    # --- reads that have failed ---
+    # --- findings that pass ---
 
     async def _read_files_again(self) -> None:
         began = self._member.clock()
         for finding in self.findings:
             if finding.fault == Fault.READ and await self._has_passed(finding):
                 self._forget(finding)
+            elif self._is_gone(finding):
+                self._logger.warning("the log has dropped its damaged segment; check the disk", file=finding.file)
+                self._remove(finding)
         now = self._member.clock()
         self._read_at, self._reading = now + max(READ_AGAIN_S, READ_AGAIN_FACTOR * (now - began)), None
+
+    def _is_gone(self, finding: Finding) -> bool:
+        """Damage in a table may have reached other tables. Damage in a segment goes with the segment."""
+        is_in_log = finding.file.startswith(f"{LOG}/") and finding in self._findings.values()
+        return is_in_log and finding != self._stuck_by and not self._files.log_keeps(finding.file)
 
     async def _has_passed(self, finding: Finding) -> bool:
         try:
@@ -272,6 +317,7 @@ class Damage:
 
     def _forget(self, finding: Finding) -> None:
         self._logger.info("a read error has passed", file=finding.file)
+        self._passed_total += 1
         self._remove(finding)
         if finding == self._stuck_by:
             # After a failed compaction, RocksDB takes writes only once it is opened again.

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.damage import Fault, Finding
 from kvorum.storage.faults import finding_in
 from kvorum.storage.file_check import check_files
-from kvorum.storage.layout import DAMAGE_MARK, write_atomically
+from kvorum.storage.layout import DAMAGE_MARK, LOG, write_atomically
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -82,6 +82,10 @@ class MarkedFiles:
     async def read_again(self, file: str) -> None:
         """Read a file in a thread, past the page cache."""
         await asyncio.to_thread(sum, check_files(self._directory, self._stores, self._log, only=file))
+
+    def log_keeps(self, file: str) -> bool:
+        """Whether the log still has this segment."""
+        return any(file == f"{LOG}/{segment.path.name}" for segment in self._log.segments())
 
     def _route(self, store: str) -> Path:
         return self._directory.pin.route(self._directory.path / store / DAMAGE_MARK)

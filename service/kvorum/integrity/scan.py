@@ -16,6 +16,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.cluster.copies import Differences
 from kvorum.core.errors import RemoteError
 from kvorum.integrity.scan_note import Note, Order, Step, decode_file, decode_note, encode_file, encode_note
 from kvorum.integrity.scan_state import Round, ScanState
@@ -31,7 +32,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import NodeId
-    from kvorum.integrity.scan_ports import Cluster
+    from kvorum.integrity.scan_ports import Cluster, Mark
     from kvorum.integrity.scan_reader import Reader
     from kvorum.observe.metrics import Metric
 
@@ -63,6 +64,7 @@ class Scan:
         reader: Reader,
         file: Path,
         *,
+        mark: Mark,
         clock: Callable[[], float],
         wall_ms: Callable[[], int],
         logger: FilteringBoundLogger,
@@ -72,6 +74,7 @@ class Scan:
         self._reader = reader
         reader.on_idle = self._advance
         self._file = file
+        self._mark = mark
         self._clock, self._wall_ms = clock, wall_ms
         self._logger = logger
         self.on_difference: Callable[[str], None] = lambda _: None
@@ -124,6 +127,11 @@ class Scan:
         """
         return [[replica.node_id for replica in group] for group in self._state.groups()]
 
+    def differences(self) -> Differences:
+        """What a change of the members must heed."""
+        outvoted = frozenset(replica.node_id for replica in self._state.outvoted)
+        return Differences(outvoted, [[replica.node_id for replica in group] for group in self._state.disputes()])
+
     async def stop(self) -> None:
         """Save the position, and wait until nothing uses the data directory any more."""
         await self._reader.ended()
@@ -153,12 +161,19 @@ class Scan:
     def _adopt(self, state: ScanState) -> None:
         if state.latest != self._state.latest:
             self._began_at = self._moment_of(state.latest)
-        if state.differences and (members := self._cluster.members()) is not None:
+        if (state.differences or state.outvoted) and (members := self._cluster.members()) is not None:
             replicas = [self._reader.replica, *(heard.note.replica for heard in self._heard.values())]
-            state = state.without_replaced(members, replicas)
+            state = state.without_replaced(members, replicas).with_verdicts(members)
+        self._mark_by(state)
         before, self._state = self.differing_groups(), state
         if (groups := self.differing_groups()) and groups != before:
             self._logger.error(describe_difference(groups), index=state.latest.applied_index)
+
+    def _mark_by(self, state: ScanState) -> None:
+        """The mark is synced, and the state is not. So a state that has never known of the verdict ends no mark."""
+        own, before = self._reader.replica, self._state
+        if own in state.outvoted or own in before.outvoted or state.complete != before.complete:
+            self._mark.take_verdict(own.store, is_outvoted=own in state.outvoted)
 
     def _moment_of(self, scan: Round) -> float:
         """A date in the future counts as one in the past, so that a wrong clock cannot put the next round off."""
@@ -240,13 +255,18 @@ class Scan:
 
     # --- reports ---
 
+    def _incomplete(self) -> int:
+        """A round that stands still keeps the next ones from beginning. So does a leader that does not scan."""
+        overdue = int((self._clock() - self._began_at) / self._interval_s)
+        return self._state.incomplete + overdue
+
     def status(self) -> dict[str, object]:
         """For the status page."""
         last, progress = None, self._reader.progress
         if (scan := self._state.complete) is not None:
             when = datetime.fromtimestamp(scan.began_ms / 1000, UTC).isoformat(timespec="seconds")
             last = {"time": when, "time_ms": scan.began_ms, "index": scan.applied_index}
-        figures = {"running": progress is not None, "progress": progress, "incomplete": self._state.incomplete}
+        figures = {"running": progress is not None, "progress": progress, "incomplete": self._incomplete()}
         return {"scan": {"last_complete": last, **figures, "differing_groups": self.differing_groups()}}
 
     def metrics(self) -> Iterable[Metric]:
@@ -255,8 +275,8 @@ class Scan:
         text = "When the last scan began that every voter has finished. 0 if there was none."
         began_s = state.complete.began_ms / 1000 if state.complete else 0
         yield gauge("kvorum_scan_complete_timestamp_seconds", text, began_s)
-        text = "Scans that have begun since the last complete one, including a scan that is under way."
-        yield gauge("kvorum_scan_incomplete", text, state.incomplete)
+        text = "Scans that have begun or were due since the last complete one, including a scan that is under way."
+        yield gauge("kvorum_scan_incomplete", text, self._incomplete())
         yield gauge("kvorum_scan_running", "1 while this node reads its data for a scan.", progress is not None)
         text = "The estimated share of this node's store that the running scan has passed. 0 while none runs."
         yield gauge("kvorum_scan_progress_ratio", text, progress or 0)

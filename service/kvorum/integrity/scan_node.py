@@ -49,7 +49,8 @@ def create_scan(node: Parts, interval_s: float, wall_ms: Callable[[], int], logg
     """The scan of a node."""
     clock, file = node.consensus.clock, node.directory.pin.route(node.directory.path / SCAN)
     reader = Reader(interval_s, _Store(node), _Files(node), clock, logger)
-    return Scan(interval_s, _Cluster(node.consensus), reader, file, clock=clock, wall_ms=wall_ms, logger=logger)
+    cluster = _Cluster(node.consensus)
+    return Scan(interval_s, cluster, reader, file, mark=node.damage, clock=clock, wall_ms=wall_ms, logger=logger)
 
 
 def _engine(node: Parts) -> Engine:
@@ -92,7 +93,7 @@ class _Store:
 
     def obstacle(self) -> str | None:
         standing = self._standing
-        if standing.is_damaged:
+        if standing.damage.has_bad_file:  # an outvoted node takes part, so that a scan can find it equal
             return "its data is damaged"
         if not self._node.space.ample:
             return "disk space is short"

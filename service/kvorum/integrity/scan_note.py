@@ -108,13 +108,15 @@ def _unsealed(data: bytes) -> Iterator[Any]:
 
 
 def _state_fields(state: ScanState) -> dict[str, Any]:
-    return vars(state) | {"differences": list(state.differences.items())}
+    return vars(state) | {"differences": list(state.differences.items()), "outvoted": list(state.outvoted.items())}
 
 
 def _state(found: dict[str, Any]) -> ScanState:
     latest, complete = _rounds(found)
     differences = {(_replica(*one), _replica(*other)): int(number) for (one, other), number in found["differences"]}
-    return ScanState(latest, bytes.fromhex(found["compared"]), bytes.fromhex(found["visited"]), complete, differences)
+    outvoted = {_replica(*replica): int(number) for replica, number in found.get("outvoted", ())}  # 0.11.0 has none
+    compared, visited = bytes.fromhex(found["compared"]), bytes.fromhex(found["visited"])
+    return ScanState(latest, compared, visited, complete, differences, outvoted)
 
 
 def _state_without_pieces(found: dict[str, Any]) -> ScanState:

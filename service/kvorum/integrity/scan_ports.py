@@ -66,6 +66,14 @@ class Store(Protocol):
         ...
 
 
+class Mark(Protocol):
+    """What carries a verdict over a restart, and has the node act on it."""
+
+    def take_verdict(self, store: str, *, is_outvoted: bool) -> None:
+        """Mark this node as the scan has judged one of its stores."""
+        ...
+
+
 class Files(Protocol):
     """This node's files. Each step of a generator blocks, and any thread may take it."""
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 from itertools import combinations
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.statemachine.upkeep.pieces import END
@@ -53,6 +54,8 @@ class ScanState:
     older than the round was in a piece that all voters have hashed at one index. `differences` has every mismatch from
     the round `complete` on, as long as both replicas exist.
 
+    A replica stays in `outvoted` as long as it has a difference with a replica that is not outvoted.
+
     `merged` keeps the invariant, so states may arrive late, twice, or from a former leader.
     """
 
@@ -63,6 +66,8 @@ class ScanState:
     complete: Round | None = None
     """The last round in which `compared` has reached the end."""
     differences: Differences = field(default_factory=dict)
+    outvoted: dict[Replica, int] = field(default_factory=dict)
+    """The replicas that a majority has outvoted, each with the number of the round in which that has happened."""
 
     @property
     def incomplete(self) -> int:
@@ -92,31 +97,70 @@ class ScanState:
         complete = max(filter(None, (self.complete, other.complete)), default=None)
         oldest_first = sorted([*self.differences.items(), *other.differences.items()])
         differences = {pair: number for pair, number in oldest_first if not complete or number >= complete.number}
-        return ScanState(latest, compared, visited, complete, differences)
+        newest_first = sorted([*self.outvoted.items(), *other.outvoted.items()], reverse=True)
+        return ScanState(latest, compared, visited, complete, differences, dict(newest_first))
 
     def without_replaced(self, members: Configuration, replicas: Collection[Replica]) -> ScanState:
-        """Forget the differences of each replica that has left the cluster, or whose node names another store now."""
-        by_directory = {(replica.node_id, replica.incarnation): replica for replica in replicas}
+        """
+        Forget the differences of each replica that has left the cluster, or whose node names another store now.
 
-        def surviving(replica: Replica) -> Replica | None:
-            directory = replica.node_id, replica.incarnation
-            current = by_directory.get(directory, replica)
-            return current if members.seats(*directory) and replica.store in (current.store, UNNAMED_STORE) else None
+        An outvoted replica keeps its differences. It is the source of no snapshot, so it differs from new stores too.
+        """
+        by_node = {replica.node_id: replica for replica in replicas}
 
+        def current(replica: Replica) -> Replica:
+            found = by_node.get(replica.node_id, replica)
+            return found if members.seats(found.node_id, found.incarnation) else replica
+
+        def survives(replica: Replica) -> bool:
+            is_same = replica in (current(replica), current(replica)._replace(store=UNNAMED_STORE))
+            return is_same and members.seats(replica.node_id, replica.incarnation)
+
+        outvoted = {current(replica): number for replica, number in self.outvoted.items() if survives(replica)}
         differences = {}
-        for pair, number in self.differences.items():
-            one, other = map(surviving, pair)
-            if one and other:
+        for pair, number in sorted(self.differences.items(), key=itemgetter(1)):
+            survivors = [current(replica) for replica in pair if survives(replica)]
+            if len(survivors) == len(pair) or outvoted.keys() & survivors:
+                one, other = map(current, pair)
                 differences[one, other] = number
-        return replace(self, differences=differences)
+        return replace(self, differences=differences, outvoted=outvoted)
+
+    def with_verdicts(self, members: Configuration) -> ScanState:
+        """
+        Outvote the replicas that differ from a majority of the voters, and end the verdicts that have lost their cause.
+
+        An outvoted replica counts for no majority, so a majority is left after each verdict.
+        """
+        outvoted = self._standing_verdicts()
+        for opponents, group in self._groups(without=outvoted).items():
+            if len({replica.node_id for replica in group}.intersection(members.voters)) >= members.quorum:
+                outvoted |= dict.fromkeys(opponents, self.latest.number)
+        if self._groups(without=outvoted):  # a later piece has split the majority of this round
+            outvoted = {replica: number for replica, number in outvoted.items() if number < self.latest.number}
+        if {replica.node_id for replica in outvoted}.issuperset(members.voters):  # somebody has forced that
+            outvoted = {}
+        return replace(self, outvoted=outvoted)
+
+    def _standing_verdicts(self) -> dict[Replica, int]:
+        pairs = [pair for pair in self.differences if not self.outvoted.keys() >= set(pair)]
+        return {replica: number for replica, number in self.outvoted.items() if any(replica in pair for pair in pairs)}
 
     def groups(self) -> list[list[Replica]]:
         """The replicas that differ from the same other ones, the largest group first. Empty without a difference."""
+        return sorted(self._groups(without=()).values(), key=len, reverse=True)
+
+    def disputes(self) -> list[list[Replica]]:
+        """The same for the differences that no majority has decided."""
+        return sorted(self._groups(without=self.outvoted).values(), key=len, reverse=True)
+
+    def _groups(self, without: Collection[Replica]) -> dict[frozenset[Replica], list[Replica]]:
+        """By the replicas from which each group differs."""
         opponents: dict[Replica, set[Replica]] = {}
         for one, other in self.differences:
-            opponents.setdefault(one, set()).add(other)
-            opponents.setdefault(other, set()).add(one)
+            if one not in without and other not in without:
+                opponents.setdefault(one, set()).add(other)
+                opponents.setdefault(other, set()).add(one)
         groups: dict[frozenset[Replica], list[Replica]] = {}
         for replica in sorted(opponents):
             groups.setdefault(frozenset(opponents[replica]), []).append(replica)
-        return sorted(groups.values(), key=len, reverse=True)
+        return groups

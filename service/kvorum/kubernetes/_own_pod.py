@@ -51,6 +51,10 @@ class OwnPod:
         """Whether the object was removed or replaced."""
         return self._is_deleted or self._refusals >= REFUSALS_MIN
 
+    def time_left_s(self, unix_time: float) -> float:
+        """Infinite unless the pod is stopping."""
+        return self._ends_at - unix_time
+
     @property
     def deadline(self) -> str | None:
         """Written as Kubernetes writes times; None unless the pod is stopping."""

@@ -17,6 +17,7 @@ from kvorum.kubernetes._turns import awaited_by_leaver, awaited_by_restart
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from kvorum.cluster.copies import Copies
     from kvorum.core.ids import NodeId
     from kvorum.kubernetes._turns import PodState
 
@@ -29,6 +30,9 @@ OBSERVATIONS_MIN: Final = 3
 PATIENCE_S: Final = 6.0
 """How long a stopping node tries to read the size; after that it counts as a restart."""
 
+LEAVING_S: Final = 20.0
+"""A pod waits for a rebuild only until so much of its time is left. All surplus pods must leave within this time."""
+
 
 class ScaleState(StrEnum):
     """How far the cluster is from its wanted size (docs/operations/metrics.md)."""
@@ -37,7 +41,7 @@ class ScaleState(StrEnum):
     GROWING = "growing"  # wanted members have not joined yet
     CATCHING_UP = "catching_up"  # new members are still learners
     SHRINKING = "shrinking"  # some members are no longer wanted
-    BLOCKED = "blocked"  # removing a gone member would leave no reachable quorum, or the members are fixed
+    BLOCKED = "blocked"  # removing a member would leave no reachable quorum or no sound copy, or the members are fixed
     LEAVING = "leaving"  # this node is being removed
     HIBERNATING = "hibernating"  # scaled to 0: the members stay until the pods come back
     ENDING = "ending"  # the StatefulSet is being deleted, or is gone
@@ -93,6 +97,12 @@ class Seat:
     pod: PodState | None = None
     """None: not known. Only a stopping node reads it."""
     damaged: bool = False
+    rebuilds: bool = False
+
+    @property
+    def can_take_over(self) -> bool:
+        """A voter that rebuilds would lose its new store by leading."""
+        return self.voter and self.reachable and self.caught_up and not self.rebuilds
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +142,9 @@ class Situation:
     """The object of this node's own pod was removed or replaced."""
     fixed_by: str = ""
     """The consensus algorithm, if it cannot change the members."""
+    copies: Copies | None = None
+    time_left_s: float = float("inf")
+    """Until a stopping node must end."""
 
     def has_seat(self, node_id: NodeId) -> bool:
         """Whether a node is a member."""
@@ -185,7 +198,7 @@ def find_heir(own: NodeId, intent: Intent | None, seats: Iterable[Seat]) -> Node
     if intent is None or not intent.counts:
         return None
     wanted = [seat for seat in seats if seat.node_id != own and intent.wants(seat.node_id)]
-    heirs = [seat for seat in wanted if seat.voter and seat.reachable and seat.caught_up]
+    heirs = [seat for seat in wanted if seat.can_take_over]
     return min(heirs, key=lambda seat: (seat.damaged, seat.uptime_s)).node_id if heirs else None
 
 
@@ -264,7 +277,36 @@ def _stop_at_size(s: Situation, intent: Intent) -> Decision:
         return replace(_at_rest(intent), step=Step.STOP)
     if s.fixed_by:
         return _stop_as_member(s, intent)
-    return _clear_seat(s, intent) or (_restart(s, intent) if intent.wants(s.own) else _leave(s, intent))
+    if intent.wants(s.own):
+        return _clear_seat(s, intent) or _restart(s, intent)
+    return _stay_for_data(s, intent) or _clear_seat(s, intent) or _leave(s, intent)
+
+
+def _data_at_stake(s: Situation, intent: Intent) -> str | None:
+    """
+    Why the voters must not shrink to the wanted ones; None if they may.
+
+    The whole scale-down counts, and not its next step: the StatefulSet stops all surplus pods, so each sound one stays.
+    Without a wanted voter that answers, the rules for the quorum decide.
+    """
+    voters = {seat.node_id: seat for seat in s.seats if seat.voter}
+    wanted = list(filter(intent.wants, voters))
+    if s.copies is None or not any(voters[node_id].reachable for node_id in wanted):
+        return None
+    flaw = s.copies.flaw(voters, wanted)
+    return flaw and f"at replicas={intent.replicas}, {flaw}. The surplus pods stay members: scale back up"
+
+
+def _stay_for_data(s: Situation, intent: Intent) -> Decision | None:
+    """An unwanted voter runs on while the remaining ones need its data. If its time runs out, it stops as a member."""
+    if not any(seat.node_id == s.own and seat.voter for seat in s.seats):
+        return None
+    if reason := _data_at_stake(s, intent):
+        return Decision(ScaleState.BLOCKED, reason)
+    rebuilding = [seat.node_id for seat in s.seats if seat.rebuilds and intent.wants(seat.node_id)]
+    if rebuilding and s.time_left_s > LEAVING_S:
+        return Decision(ScaleState.LEAVING, f"ordinal {s.own} is not wanted, but node {rebuilding[0]} is rebuilding")
+    return None
 
 
 def _stop_as_member(s: Situation, intent: Intent) -> Decision:
@@ -299,7 +341,7 @@ def _clear_seat(s: Situation, intent: Intent) -> Decision | None:
     It can't leave by itself, and it counts against the quorum that this node is about to weaken. So this can't wait
     for the leader's `_let_go`.
     """
-    if not (s.leader_known and intent.settled) or s.intent_age_s > FRESH_S:
+    if not (s.leader_known and intent.settled) or s.intent_age_s > FRESH_S or _data_at_stake(s, intent):
         return None
     for seat in find_surplus(intent, s.seats):
         if seat.voter and not seat.reachable and seat.node_id != s.own:
@@ -360,7 +402,7 @@ def _lead(s: Situation) -> Decision:
         return Decision(ScaleState.FOLLOWING, "the leader adds and removes members")
     if s.intent_age_s > FRESH_S:
         return Decision(ScaleState.UNKNOWN, f"the size of the StatefulSet was last read {s.intent_age_s:.0f} s ago")
-    found = [_let_go(seat, s, intent) for seat in find_surplus(intent, s.seats)] or [_fill(s, intent)]
+    found = [_keep_or_let_go(seat, s, intent) for seat in find_surplus(intent, s.seats)] or [_fill(s, intent)]
     # Prefer a step that can be taken, then a problem that needs help.
     first = min(found, key=lambda one: (one.step != Step.REMOVE, one.state != ScaleState.BLOCKED))
     if s.change_open:
@@ -371,6 +413,11 @@ def _lead(s: Situation) -> Decision:
     if came is not None and first.step != Step.REMOVE:
         return Decision(ScaleState.GROWING, f"node {came} is wanted, but auto_join is off: kvorum member add")
     return first
+
+
+def _keep_or_let_go(seat: Seat, s: Situation, intent: Intent) -> Decision:
+    reason = _data_at_stake(s, intent) if seat.voter else None
+    return _let_go(seat, s, intent) if reason is None else Decision(ScaleState.BLOCKED, reason)
 
 
 def _let_go(seat: Seat, s: Situation, intent: Intent) -> Decision:

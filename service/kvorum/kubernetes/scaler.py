@@ -23,7 +23,6 @@ from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
-from kvorum.core.status import Sickness
 from kvorum.kubernetes._own_pod import OwnPod
 from kvorum.kubernetes._places import Places, placement_metrics
 from kvorum.kubernetes.client import Failure, Reason
@@ -198,6 +197,9 @@ class Scaler:
                 "this node can wait no longer, and stops although that may cost the quorum", why=self._last.reason
             )
             return False
+        if self._last.state == ScaleState.BLOCKED:
+            log.error("this node stops as a member, and keeps its data", why=self._last.reason)
+            return False
         log.error(
             "this node was not removed in time, and stops as a member; the leader removes it once its pod is gone",
             next_step=f"kvorum member remove {self._pod.ordinal}",
@@ -343,7 +345,7 @@ class Scaler:
         between_reports_s = 0.0 if self._standing.is_leader else consensus.settings.health_check_interval_s
         reachable = consensus.contacts.reachable(now, consensus.contacts.silent_s + between_reports_s)
         reports = consensus.contacts.reports
-        damaged = {each.node_id for each in consensus.status.report().members if each.sickness == Sickness.DAMAGED}
+        damaged, rebuilding = consensus.health.damaged(), consensus.health.rebuilding()
         matches, committed = machine.matches(), machine.commit_index
         return tuple(
             Seat(
@@ -355,22 +357,24 @@ class Scaler:
                 uptime_s=reports[node_id].uptime_ms / 1000 if node_id in reports else float("inf"),
                 pod=self._pod_states.get(node_id),
                 damaged=node_id in damaged,
+                rebuilds=node_id in rebuilding,
             )
             for member in self._standing.members.members
         )
 
     def _situation(self) -> Situation:
         consensus, now = self._consensus, self._clock()
-        machine, leads = self._standing.machine, self._standing.may_serve
+        machine, leads, seats = self._standing.machine, self._standing.may_serve, self._seats()
+        stopping_s = None if self._stopping_at is None else now - self._stopping_at
         return Situation(
             own=self._pod.ordinal,
             leads=leads,
             leader_known=leads or consensus.status.contact_age_s() < LEADERLESS_S,
             intent=self._intent,
             intent_age_s=now - self._read_at,
-            seats=self._seats(),
+            seats=seats,
             may_ask=self._complaints.get(_SIZE) not in (Reason.FORBIDDEN, Reason.CONFIGURATION),
-            stopping_s=None if self._stopping_at is None else now - self._stopping_at,
+            stopping_s=stopping_s,
             unjoined=frozenset(peer for peer, report in consensus.contacts.reports.items() if not report.has_data),
             change_open=leads and machine is not None and machine.change_refused() is not None,
             absences=self._absences,
@@ -379,6 +383,8 @@ class Scaler:
             remove_after_s=self._settings.remove_after_seconds,
             pod_gone=self._own_pod.is_gone,
             fixed_by=self.listed.fixed_by,
+            copies=self._cluster.membership.copies(frozenset(seat.node_id for seat in seats if seat.reachable)),
+            time_left_s=min(LEAVE_S - (stopping_s or 0), self._own_pod.time_left_s(time.time())),
         )
 
     # --- doing ---

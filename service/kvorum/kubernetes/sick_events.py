@@ -72,11 +72,12 @@ class SickEvents:
         self._events.add(reason, text + again, warning=True)
 
     def _describe_damage(self, member: MemberStatus) -> str:
-        """A peer does not tell the cause of its damage, so the text covers both causes."""
+        """A peer does not tell the cause of its damage, so the text covers all causes."""
         return (
-            f"{self._name(member)} has damaged data, or cannot read a file. It still votes. "
+            f"{self._name(member)} has damaged data, cannot read a file, or differs from the majority. It still votes. "
             "`kvorum status` names the cause. After a failed read, keep the volume and repair the storage. "
-            f"After a wrong checksum, {advise_on_damage(self._pod, member.node_id)}."
+            "After a difference, first save a backup from this node. Then, or after a wrong checksum, or if a file "
+            f"stays unreadable on working storage, {advise_on_damage(self._pod, member.node_id)}."
         )
 
     def _recent_troubles(self, node_id: NodeId, now: float) -> set[str]:

@@ -106,13 +106,14 @@ class AdminOperations(Protocol):
         """How a reclaim under way stands, as JSON values."""
         ...
 
-    async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
+    async def snapshot(self, *, stale: bool, prefer_sound: bool = False) -> AsyncIterator[bytes] | Refusal:
         """
         A snapshot of the state applied here, in chunks; iterating raises RemoteError if it cannot be made now.
 
         Args:
             stale: False: the snapshot holds every write acknowledged before the call, or is refused. True: it holds
                 whatever this node has.
+            prefer_sound: The caller can ask other nodes too, so an outvoted node refuses if a healthy peer exists.
         """
         ...
 
@@ -214,7 +215,8 @@ class AdminRoutes:
         if asked not in {"true", "false"}:
             return _refused(Refusal(ErrorCode.INVALID_ARGUMENT, f"stale is true or false, not {asked[:100]!r}"))
         user = self._callers.name_of(request)
-        chunks = await self._operations.snapshot(stale=asked == "true")
+        prefer_sound = request.query.get("prefer_sound") == "true"
+        chunks = await self._operations.snapshot(stale=asked == "true", prefer_sound=prefer_sound)
         _note(request, user, "snapshot", chunks)
         if isinstance(chunks, Refusal):
             return _refused(chunks)

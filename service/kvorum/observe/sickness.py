@@ -46,6 +46,11 @@ def advise_on_damage(pod: Pod | None, node_id: int) -> str:
     return f"run `{command}`. If the command refuses, it says what to do instead. See {_DAMAGE_RUNBOOK}"
 
 
+def advise_for_place(text: str, pod: Pod | None, node_id: int) -> str:
+    """The storage's errors advise to move the data directory away, which nobody can do in a pod that does not run."""
+    return text if pod is None else text.replace(REBUILD, advise_on_fatal_damage(pod, node_id))
+
+
 def advise_on_fatal_damage(pod: Pod | None, node_id: int) -> str:
     """The same for a node that the damage has ended, or keeps from starting."""
     if pod is None:

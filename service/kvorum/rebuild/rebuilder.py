@@ -45,10 +45,6 @@ class Site(Protocol):
         """The node's damage."""
         ...
 
-    def differing_groups(self) -> Sequence[Sequence[NodeId]]:
-        """If the scan has found replicas that differ: the nodes that agree with each other."""
-        ...
-
     def room_bytes(self) -> float:
         """By how much the node's files may grow before the node refuses a write."""
         ...
@@ -106,9 +102,8 @@ class Rebuilder:
 
     def _unanswered(self, node_id: NodeId, cause: str) -> Refusal:
         greeting = self._consensus.contacts.greetings.get(node_id)
-        if greeting is not None and greeting.version != self._consensus.settings.version:
-            text = f"node {node_id} runs {greeting.version}, and takes no part in this rebuild. Finish the upgrade"
-            return Refusal(ErrorCode.UNSUPPORTED, f"{text}, or {rules.REPLACE_VOLUME}")
+        if greeting is not None and (flaw := rules.flaw_of_release(node_id, greeting.version)):
+            return Refusal(ErrorCode.UNSUPPORTED, flaw)
         return Refusal(ErrorCode.UNAVAILABLE, f"node {node_id} does not answer ({cause})")
 
     async def _serve(self, request: bytes) -> AsyncIterator[bytes]:
@@ -132,7 +127,6 @@ class Rebuilder:
             is_ready=all(passes for _, passes in consensus.status.readiness()),
             is_damaged=standing.is_damaged,
             store_bytes=files.bytes + files.unflushed_bytes,
-            differing=rules.outside_majority(self._site.differing_groups(), standing.members),
             receivers=consensus.snapshots.busy_receivers,
         )
 
@@ -154,6 +148,7 @@ class Rebuilder:
     def _begin(self, *, by_itself: bool) -> None:
         if self._phase not in Phase.RUNNING and not self._standing.stops_soon:
             self._phase, self._reason = Phase.CHECKING, ""
+            self._standing.rebuilds = True
             self._received_before = self._consensus.snapshots.received_bytes_total
             self._task = self._consensus.create_task(self._attempt(by_itself=by_itself))
 
@@ -178,6 +173,8 @@ class Rebuilder:
             self._totals[Phase.DONE] += 1
             self._logger.warning("this node has rebuilt its store", source=source, cause=cause)
             self._site.announce("NodeRebuilt", f"has rebuilt its store from node {source}. The cause: {cause}")
+        finally:
+            self._standing.rebuilds = False
 
     def _note_failure(self, reason: str, *, by_itself: bool) -> None:
         has_begun = self._phase == Phase.COPYING
@@ -223,7 +220,7 @@ class Rebuilder:
     def _flaw_of(self, source: Report | Refusal) -> str | None:
         if isinstance(source, Refusal):
             return source.text if source.code == ErrorCode.UNSUPPORTED else rules.NO_HEALTHY_LEADER
-        return rules.flaw_of_source(source, self.report(), self._site.room_bytes())
+        return rules.flaw_of_source(source, self._site.room_bytes())
 
     async def _check_log(self) -> None:
         """A damaged node does not scan, so its findings may lack damage in the log."""

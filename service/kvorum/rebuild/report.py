@@ -42,7 +42,7 @@ class Report:
     is_damaged: bool = False
     store_bytes: int = 0
     differing: list[int] = field(default_factory=list)
-    """The members whose data the scan has not found equal to a majority's."""
+    """Only 0.11.0 fills it, which does not count as damaged when it differs. That release also requires the field."""
     receivers: list[int] = field(default_factory=list)
     """The members that draw a snapshot from this node."""
 

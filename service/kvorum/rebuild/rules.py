@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import TABLE_SUFFIX, Fault, Finding
@@ -11,17 +12,22 @@ from kvorum.storage.layout import STORE_NAME
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum.core.cluster import Configuration
     from kvorum.core.ids import NodeId
 
 DAY_MS: Final = 24 * 60 * 60 * 1000
 
 REPLACE_VOLUME: Final = "replace the node's volume (docs/operations/rebuild.md#replace-the-volume-instead)"
 NO_HEALTHY_LEADER: Final = (
-    "no healthy leader exists. Start the nodes that are down, and keep every volume "
+    "no healthy leader exists. Start the nodes that are down, and keep every volume. If all nodes have wrong "
+    "checksums, stop the writers and run kvorum export at once "
     "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
 )
-ONLY_VOTER: Final = "the node is the only voter, so no leader can send a snapshot; restore a backup instead"
+ONLY_VOTER: Final = (
+    "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
+    "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
+)
+FIRST_RELEASE: Final = (0, 11)
+"""Earlier releases take no part in a rebuild."""
 TOO_SOON: Final = (
     "the node was rebuilt less than a day ago, so its disk may be dying. Have the disk checked; then run kvorum "
     f"member rebuild, or {REPLACE_VOLUME}"
@@ -29,7 +35,7 @@ TOO_SOON: Final = (
 
 
 def calls_for_rebuild(findings: Sequence[Finding]) -> bool:
-    """Whether a node may rebuild by itself: a table has a wrong checksum, and no read fails."""
+    """Whether a node may rebuild by itself: a table has a wrong checksum, no read fails, and it is not outvoted."""
     only_checksums = all(finding.fault == Fault.CHECKSUM for finding in findings)
     return only_checksums and any(finding.file.endswith(TABLE_SUFFIX) for finding in findings)
 
@@ -39,33 +45,34 @@ def is_too_soon(last_rebuild_ms: int, now_ms: int) -> bool:
     return abs(now_ms - last_rebuild_ms) < DAY_MS
 
 
-def outside_majority(groups: Sequence[Sequence[NodeId]], members: Configuration) -> list[NodeId]:
-    """The members that must not be copied, given the groups of equal replicas that a scan has found."""
-    if not groups:
-        return []
-    majorities = (group for group in groups if len(set(group).intersection(members.voters)) >= members.quorum)
-    majority = next(majorities, ())
-    return [member.node_id for member in members.members if member.node_id not in majority]
+def flaw_of_release(node_id: NodeId, release: str) -> str | None:
+    """Why a node takes no part. A rollout waits for the damaged pod, so finishing the upgrade is no way out."""
+    if tuple(map(int, re.findall(r"\d{1,9}", release))) >= FIRST_RELEASE:
+        return None
+    return (
+        f"node {node_id} runs {release}, and takes no part in this rebuild. Restart node {node_id} with the new "
+        "release, and repeat the command. On Kubernetes, delete its pod: a rollout does not get past a damaged pod "
+        "(docs/operations/rebuild.md#during-an-upgrade)"
+    )
 
 
 def flaw_of_files(findings: Sequence[Finding]) -> str | None:
     """A rebuild replaces only the store."""
     for finding in findings:
         if finding.file and not STORE_NAME.fullmatch(finding.file.partition("/")[0]):
-            way = "repair the storage" if finding.fault == Fault.READ else REPLACE_VOLUME
+            way = REPLACE_VOLUME
+            if finding.fault == Fault.READ:
+                way = f"repair the storage. If the file stays unreadable on working storage, {REPLACE_VOLUME}"
             return f"a rebuild keeps the log and the other files outside the store, and {finding.cause}; {way}"
     return None
 
 
-def flaw_of_source(source: Report, own: Report, room_bytes: float) -> str | None:
+def flaw_of_source(source: Report, room_bytes: float) -> str | None:
     """Why a node may not copy the store of this peer."""
     if source.is_damaged:
         return NO_HEALTHY_LEADER
-    if source.node_id in (*source.differing, *own.differing):
-        return (
-            f"the last scan says that the data of node {source.node_id} differ from the majority's. Move the leader to "
-            "a node of the majority: kvorum leader move ID (docs/operations/runbooks.md#kvorumreplicasdiffer)"
-        )
+    if source.node_id in source.differing:
+        return f"node {source.node_id} runs 0.11.0, and may be outvoted. Upgrade that node, or run kvorum leader move"
     if source.store_bytes > room_bytes:
         return (
             f"two stores don't fit: the new one needs {source.store_bytes / 1e6:,.0f} MB, and the volume has room for "

@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from kvorum.core.damage import Finding
-    from kvorum.core.ids import NodeId
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -31,13 +30,11 @@ class NodeSite:
         log: SegmentedLog,
         *,
         findings: Callable[[], Sequence[Finding]],
-        differing_groups: Callable[[], Sequence[Sequence[NodeId]]],
         room_bytes: Callable[[], float],
         announce: Callable[[str, str], None],
     ) -> None:
         self._directory, self._stores, self._log = directory, stores, log
         self.findings = findings
-        self.differing_groups = differing_groups
         self.room_bytes = room_bytes
         self.announce = announce
         self._record = directory.pin.route(directory.path / LAST_REBUILD)

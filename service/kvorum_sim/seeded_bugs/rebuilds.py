@@ -86,9 +86,9 @@ BUGS: Final = (
     ),
     _bug(
         "differing leader is copied",
-        "The source's scan is ignored, so a minority's data become the majority's.",
+        "The scan of a source of 0.11.0 is ignored, so a minority's data become the majority's.",
         "test_differing_leader_is_not_copied",
-        edit(_SOURCE, ("*source.differing, *own.differing", "*own.differing,")),
+        edit(_SOURCE, ("source.node_id in source.differing", "False")),
     ),
     _bug(
         "damaged log is kept",

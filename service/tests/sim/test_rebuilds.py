@@ -1,10 +1,13 @@
 """A node rebuilds its store, and something happens at a chosen step. `rebuild_judge` checks each switch."""
 
 import asyncio
+from dataclasses import replace
 
 import pytest
 
+from kvorum.consensus.base import frames
 from kvorum.core.damage import Condition
+from kvorum.core.errors import RemoteError
 from kvorum.rebuild.report import Phase
 from kvorum_sim.process import Bounds
 from kvorum_sim.rebuild_judge import DAY_MS
@@ -184,6 +187,28 @@ def test_broken_copy_is_not_taken():
     play(story)
 
 
+def test_failure_names_the_error_that_has_broken_the_copy():
+    """The source drops its view then, so each later attempt only hears that the snapshot is gone."""
+
+    async def story(stage):
+        snapshots = stage.leader.consensus.snapshots
+        serve = snapshots.serve
+
+        async def breaks_off(peer, request):
+            snapshots.serve = serve
+            for chunk in [chunk async for chunk in serve(peer, request)][:-1]:
+                yield chunk
+            snapshots.done_received(peer, bytes([frames.VERSION, *bytes(8)]))
+            msg = "the first cause"
+            raise RemoteError(msg)
+
+        snapshots.serve = breaks_off
+        await stage.begin()
+        await stage.ends(Phase.FAILED, "the first cause")
+
+    play(story)
+
+
 def test_switch_waits_for_the_own_log():
     """The node's disk is slow, so the snapshot is ahead of its log."""
 
@@ -305,11 +330,12 @@ def test_damaged_leader_is_not_copied():
 
 
 def test_differing_leader_is_not_copied():
-    """Only the leader's scan knows of the difference."""
+    """A leader of 0.11.0 is not marked, and only its report tells of the difference."""
 
     async def story(stage):
-        stage.leader.site.groups = [[stage.leader.node_id], [stage.node.node_id, stage.other.node_id]]
-        await stage.is_refused("differ from the majority's")
+        report = stage.leader.rebuilder.report
+        stage.leader.rebuilder.report = lambda: replace(report(), differing=[stage.leader.node_id])
+        await stage.is_refused("may be outvoted")
 
     play(story)
 

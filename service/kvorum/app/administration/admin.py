@@ -42,6 +42,7 @@ _CUT_OFF: Final = (
 )
 
 _DAMAGED: Final = "the data of this node is damaged; save from another node, or name all nodes with --endpoints"
+_OUTVOTED: Final = "a scan has outvoted the data of this node; to save that data, name only this node with --endpoints"
 
 _CHANGES: Final = {
     "member-add": Action.ADD,
@@ -260,11 +261,14 @@ class Administration:
         assert self._reclaimer is not None
         return {"waits_for": self._reclaimer.waits_for()}
 
-    async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
+    async def snapshot(self, *, stale: bool, prefer_sound: bool = False) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""
         if not stale:
-            if self._standing.is_damaged and self._standing.verdict.defers:  # a peer is better off
+            damage, is_peer_better_off = self._standing.damage, self._standing.verdict.defers
+            if is_peer_better_off and damage.has_bad_file:
                 return Refusal(ErrorCode.UNAVAILABLE, _DAMAGED)
+            if is_peer_better_off and damage.is_outvoted and prefer_sound:
+                return Refusal(ErrorCode.UNAVAILABLE, _OUTVOTED)
             refusal = await confirm(self._consensus.reads, self._consensus.clock, TIMEOUT_S)
             if refusal is not None:
                 return refusal._replace(code=ErrorCode.UNAVAILABLE, text=_CUT_OFF)

@@ -90,6 +90,8 @@ _TELLS_VITALS: Final = 128
 _SICKNESSES: Final = (None, *Sickness.ALL)
 _DAMAGED: Final = 8
 """A flag of VITALS. Releases up to 0.9.0 refuse an unknown sickness, so the frame names `store` beside this flag."""
+_HAS_DAMAGE: Final = 16
+_REBUILDS: Final = 32
 
 GAP: Final = 1
 """Forward reply: an earlier position is missing; send everything undecided again from ``position``."""
@@ -300,6 +302,7 @@ def decode_clock(payload: bytes) -> tuple[int, int]:
 def encode_vitals(stamp: float, vitals: Vitals) -> list[bytes]:
     """Parts of a VITALS or VITALS_REPLY frame; ``stamp`` is the asker's clock."""
     flags = vitals.ails | vitals.aside << 1 | vitals.can_lead << 2
+    flags |= _HAS_DAMAGE * vitals.is_damaged | _REBUILDS * vitals.rebuilds
     leader = -1 if vitals.leader is None else vitals.leader
     waits_us = [min(int(vitals.waits.get(reason, 0) * 1e6), 2**32 - 1) for reason in Sickness.ALL]
     sickness = vitals.sickness
@@ -319,7 +322,8 @@ def decode_vitals(payload: bytes) -> tuple[float, Vitals]:
         raise RemoteError(msg) from error
     waits = {reason: wait_us / 1e6 for reason, wait_us in zip(Sickness.ALL, waits_us, strict=True)}
     ails, aside, can_lead = (bool(flags & bit) for bit in (1, 2, 4))
-    return stamp, Vitals(waits, sickness, ails, aside, can_lead, None if leader < 0 else leader)
+    is_damaged, rebuilds = bool(flags & (_DAMAGED | _HAS_DAMAGE)), bool(flags & _REBUILDS)
+    return stamp, Vitals(waits, sickness, ails, aside, can_lead, None if leader < 0 else leader, is_damaged, rebuilds)
 
 
 def encode_report(report: Report) -> list[bytes]:

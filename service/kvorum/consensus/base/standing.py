@@ -89,6 +89,8 @@ class Standing:
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
         self.damage = dependencies.damage
+        self.rebuilds = False
+        """This node builds a new store, and would give that up if it became the leader."""
         self.spared_until = -inf
         """Until when a damaged node is not ready, because the other nodes do without it."""
         self.advice = ""

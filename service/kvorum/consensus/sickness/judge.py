@@ -55,6 +55,9 @@ class Vitals(NamedTuple):
     can_lead: bool = True
     leader: NodeId | None = None
     """The leader, if it is in touch with one."""
+    is_damaged: bool = False
+    """Also while another sickness comes first."""
+    rebuilds: bool = False
 
 
 @dataclass(frozen=True, slots=True)

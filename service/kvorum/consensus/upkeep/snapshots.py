@@ -219,8 +219,9 @@ class Snapshots:
         Answer a receiver's fetch with the stream, or with what is left of it.
 
         Raises:
-            RemoteError: Too many streams already, nothing to go on with, or no request.
+            RemoteError: Too many streams already, nothing to go on with, no request, or this node is outvoted.
         """
+        self._must_not_be_outvoted()
         outgoing, chunks = self._find(peer, _decode_request(request))
         me = outgoing.connection = object()
         walk = self._paced(outgoing.drawn_by(me, chunks))
@@ -228,6 +229,7 @@ class Snapshots:
         began = self._clock()
         try:
             while (chunk := await self._next_chunk(walk)) != _END:
+                self._must_not_be_outvoted()
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk
@@ -245,6 +247,15 @@ class Snapshots:
                     self._outgoing.pop(peer, None)
                 if peer in self._offers:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
+
+    def _must_not_be_outvoted(self) -> None:
+        """Safety: the snapshot would replace a sound copy, and no checksum would tell."""
+        if self._standing.damage.is_outvoted:
+            msg = (
+                f"a scan has outvoted the data of node {self._standing.node_id}, so that node sends no snapshot. Start "
+                "the nodes that are down (docs/operations/damage.md#a-replica-that-differs)"
+            )
+            raise RemoteError(msg)
 
     def _paced(self, chunks: Iterator[bytes | None]) -> PacedWalk[bytes | None]:
         return PacedWalk(self._scheduler, chunks, self._log_position, PAUSE_S)
@@ -417,15 +428,17 @@ class Snapshots:
         """Fill an engine from a peer's stream, going on where it broke."""
         incoming = Import(engine)
         check = incoming.check
-        fruitless = 0
+        fruitless, first_error = 0, None
         while True:
             rows_before = check.rows
             try:
                 return await self._fetch_rest(peer, incoming, on_chunk)
             except RemoteError as error:
                 fruitless = 0 if check.rows > rows_before else fruitless + 1
+                if first_error is None or not fruitless:
+                    first_error = str(error)  # later errors may only say that the sender has dropped the stream
                 if not check.rows or fruitless == RESUMES_MAX:
-                    raise
+                    raise RemoteError(first_error) from error
                 self._logger.info("snapshot interrupted, going on", peer=peer, rows=check.rows, reason=str(error))
             await asyncio.sleep(RETRY_S)
 

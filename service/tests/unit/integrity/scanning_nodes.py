@@ -37,13 +37,16 @@ class Node:
         self.is_up, self.lags, self.hindrance, self.failure = True, False, None, None
         self.stops, self.views = {}, weakref.WeakSet()
         self.pieces = self.emptied = 0
+        self.marked_store = None
         self.start()
 
     def start(self):
         cluster, logger = self.cluster, structlog.wrap_logger(structlog.ReturnLogger(), processors=[])
         self.reader = Reader(DAY_S, self, self, cluster.clock, logger)
         file = cluster.folder / str(self.number)
-        self.scan = Scan(DAY_S, self, self.reader, file, clock=cluster.clock, wall_ms=cluster.wall_ms, logger=logger)
+        self.scan = Scan(
+            DAY_S, self, self.reader, file, mark=self, clock=cluster.clock, wall_ms=cluster.wall_ms, logger=logger
+        )
         self.is_up = True
 
     async def stop(self):
@@ -103,6 +106,9 @@ class Node:
     def report_if_damage(self, _error):
         return False
 
+    def take_verdict(self, store, *, is_outvoted):
+        self.marked_store = store if is_outvoted else None
+
     def empty_cache(self):
         self.emptied += 1
 
@@ -157,6 +163,10 @@ class Cluster:
             sender, node, note = self.mail.pop(0)
             if node.is_up:
                 node.scan.note_received(sender, note)
+
+    @property
+    def outvoted(self):
+        return [node.number for node in self.nodes if node.marked_store == node.store_name]
 
     def statuses(self, field):
         return [node.status[field] for node in self.running]

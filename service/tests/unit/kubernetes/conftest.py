@@ -11,6 +11,7 @@ import pytest
 
 from kvorum.cluster.changes import Outcome
 from kvorum.cluster.cluster import Cluster
+from kvorum.cluster.copies import Copies, Differences
 from kvorum.config.pod import Pod
 from kvorum.config.settings import Discovery, Settings
 from kvorum.consensus.base.contacts import Contacts
@@ -89,7 +90,7 @@ class FakeConsensus:
         self.may_serve = self.is_leader = False
         self.removed = False
         self.membership = "voter"
-        self.standing = self.status = self
+        self.standing = self.status = self.health = self
         self.has_space = self.is_participating = True
         self.cluster_id = bytes(16)
         self.term = 3
@@ -101,6 +102,12 @@ class FakeConsensus:
 
     def report(self):
         return report_of(self.node_id, self.leader, self.sick)
+
+    def damaged(self):
+        return {node_id for node_id, state in self.sick.items() if state.get("sickness") == "damaged"}
+
+    def rebuilding(self):
+        return set()
 
     def meet(self, peer, *, has_data, position=(1, 0)):
         """A link stands to a peer, and it has told about itself."""
@@ -150,7 +157,7 @@ class GrantingCluster(Cluster):
         self._consensus = consensus
         self._standing = consensus.standing
         self.birth = FakeBirth()
-        self.peers = self
+        self.peers = self.membership = self
         self._leaving = False
         self.changes = []
         self.grants = True
@@ -158,6 +165,9 @@ class GrantingCluster(Cluster):
 
     def status(self):
         return self.page
+
+    def copies(self, answering):
+        return Copies.of(answering, self._consensus.damaged(), Differences())
 
     @property
     def leaving(self):

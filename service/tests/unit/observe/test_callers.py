@@ -35,7 +35,7 @@ class Operations:
     def reclaim_progress(self):
         return {}
 
-    async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes]:
+    async def snapshot(self, *, stale: bool, **_) -> AsyncIterator[bytes]:
         async def chunks() -> AsyncIterator[bytes]:
             yield b"all data"
 

@@ -49,7 +49,7 @@ class Operations:
     def reclaim_progress(self) -> dict[str, object]:
         return {}
 
-    async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
+    async def snapshot(self, *, stale: bool, **_) -> AsyncIterator[bytes] | Refusal:
         self.stale.append(stale)
         return Refusal(ErrorCode.UNAVAILABLE, "no majority") if self.cut_off and not stale else self.make_chunks()
 

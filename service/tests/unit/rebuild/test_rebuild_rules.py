@@ -2,7 +2,6 @@
 
 import pytest
 
-from kvorum.core.cluster import Configuration, Member
 from kvorum.core.damage import Fault, Finding
 from kvorum.core.errors import RemoteError
 from kvorum.integrity.mark import decode_mark
@@ -18,6 +17,7 @@ TABLE, LOG = "state.1/000009.sst", "log/1.wal"
         ([Finding("", Fault.CHECKSUM, TABLE)], True),
         ([Finding("", Fault.READ, TABLE)], False),
         ([Finding("", Fault.CHECKSUM, TABLE), Finding("", Fault.READ, TABLE)], False),
+        ([Finding("", Fault.CHECKSUM, TABLE), Finding("", Fault.OUTVOTED)], False),
         ([Finding("", Fault.CHECKSUM, LOG)], False),
         ([Finding("", Fault.CHECKSUM, "state/MANIFEST-000005")], False),
         (decode_mark(f"Corruption: block checksum mismatch in /data/{TABLE} offset 0 size 9"), True),
@@ -30,24 +30,27 @@ def test_only_a_wrong_checksum_in_a_table_starts_a_rebuild(findings, starts):
     assert rules.calls_for_rebuild(findings) == starts
 
 
+def test_source_must_be_healthy_and_small_enough():
+    """A source of 0.11.0 does not count as damaged when it differs."""
+    assert rules.flaw_of_source(Report(store_bytes=9), 9) is None
+    assert "two stores don't fit" in rules.flaw_of_source(Report(store_bytes=9), 8)
+    assert "no healthy leader" in rules.flaw_of_source(Report(is_damaged=True), 9)
+    assert "kvorum leader move" in rules.flaw_of_source(Report(differing=[0]), 9)
+    assert rules.flaw_of_source(Report(differing=[1]), 9) is None
+
+
 @pytest.mark.parametrize(
-    ("groups", "outside"),
-    [([], []), ([[0, 1], [2]], [2, 3]), ([[0], [2]], [0, 1, 2, 3]), ([[0, 3], [1]], [0, 1, 2, 3])],
+    ("release", "is_old"), [("0.9.0", True), ("0.10.0", True), ("0.11.0", False), ("1.0.0", False)]
 )
-def test_only_a_majority_of_voters_is_copied(groups, outside):
-    """Node 3 is a learner."""
-    members = Configuration.of(Member(n, f"n{n}:1", f"n{n}:2", voter=n < 3) for n in range(4))
-    assert rules.outside_majority(groups, members) == outside
+def test_only_a_release_without_rebuilds_must_be_replaced(release, is_old):
+    """A later release that does not answer is merely silent."""
+    assert ("delete its pod" in (rules.flaw_of_release(1, release) or "")) == is_old
 
 
-def test_source_must_be_healthy_equal_and_small_enough():
-    """Either node may know of the difference."""
-    own = Report(node_id=1)
-    assert rules.flaw_of_source(Report(store_bytes=9), own, 9) is None
-    assert "two stores don't fit" in rules.flaw_of_source(Report(store_bytes=9), own, 8)
-    assert "no healthy leader" in rules.flaw_of_source(Report(is_damaged=True), own, 9)
-    assert "differ" in rules.flaw_of_source(Report(differing=[0]), own, 9)
-    assert "differ" in rules.flaw_of_source(Report(), Report(node_id=1, differing=[0]), 9)
+@pytest.mark.parametrize("fault", [Fault.CHECKSUM, Fault.READ])
+def test_lasting_damage_in_the_log_leads_to_a_new_volume(fault):
+    """A bad sector is a failed read that never passes."""
+    assert rules.REPLACE_VOLUME in rules.flaw_of_files([Finding("", fault, LOG)])
 
 
 @pytest.mark.parametrize("data", [b"", b"[]", b"{}", Report(differing=7).encode()])
