@@ -30,6 +30,15 @@ with tempfile.NamedTemporaryFile("w") as token:
 """
 """The values do not compress, so they can be found in a table file."""
 
+READ: Final = """
+import random, sys, tempfile, kvorum
+with tempfile.NamedTemporaryFile("w") as token:
+    print(sys.stdin.read().strip(), file=token, flush=True)
+    url = f"kvorums://localhost/shop?values=bytes&ca_file=/etc/kvorum-tls/ca.crt&token_file={token.name}"
+    with kvorum.connect(url) as db:
+        print(sum(db.get(f"cold/{number:02}") == random.Random(number).randbytes(20_000) for number in range(30)))
+"""
+
 FLIP: Final = """
 import pathlib, random
 wanted = random.Random(15).randbytes(20_000)[400:432]
@@ -121,3 +130,29 @@ def test_pods_restart_beside_a_damaged_one_and_the_runbook_repairs_it(release: R
     release.ready(3)
     assert "equal" in kvorum(release, pod, "verify")
     assert pod in first_event(release, "NodeRebuilt")
+
+
+def test_scaling_down_to_a_damaged_pod_and_back_loses_nothing(release: Release) -> None:
+    """The sound pods stop, but stay members."""
+    release.install({**SCANS_OFTEN, "closed": True, "tls.required": True})
+    kubectl, pod = release.kubectl, f"{NAME}-0"
+
+    def ready_pods() -> set[str]:
+        return {name for name, each in release.pods().items() if pod_is_ready(each)}
+
+    damage(release, pod)
+    first_event(release, "NodeDamaged")
+
+    kubectl("scale", "statefulset", NAME, "--replicas=1")
+    assert "kvorum member rebuild 0" in first_event(release, "ScalingBlocked")
+    wait_until(lambda: list(release.pods()) == [pod] or not_yet("they run"), "the surplus pods end", READY_S)
+    assert events(release, "MemberLeaves") == []
+
+    kubectl("scale", "statefulset", NAME, "--replicas=3")
+    sound = {f"{NAME}-1", f"{NAME}-2"}
+    wait_until(lambda: ready_pods() == sound or not_yet(str(ready_pods())), "the sound pods are Ready", READY_S)
+    token = kubectl("create", "token", "web", "--audience", "kvorum")
+    assert kubectl("exec", "--stdin", f"{NAME}-1", "--", "python", "-c", READ, given=token).strip() == "30"
+    kvorum(release, pod, "member", "rebuild", "0")
+    release.ready(3)
+    assert "equal" in kvorum(release, pod, "verify")

@@ -136,7 +136,7 @@ storage:
   # -- Annotations of the volume claims.
   annotations: {}
   retention:
-    # -- What happens to the volumes of pods that were scaled away: Retain or Delete.
+    # -- What happens to the volumes of pods that were scaled away: Retain or Delete. Beside a damaged pod, Delete can destroy the last sound copy.
     whenScaled: Retain
     # -- What happens to the volumes when the StatefulSet is deleted: Retain or Delete.
     whenDeleted: Retain

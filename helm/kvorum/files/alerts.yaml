@@ -259,7 +259,7 @@ groups:
           severity: warning
         annotations:
           summary: a kvorum node has damaged data
-          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, or cannot read one of them.
+          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has found damage in its files, cannot read one of them, or differs from the majority.
           runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
 
       # The time outlasts restarts, and the window bridges them. A node rebuilds itself at most once a day.
@@ -290,7 +290,7 @@ groups:
           severity: warning
         annotations:
           summary: a kvorum cluster does not finish its scans
-          description: Three scans in a row of {{ $labels.namespace }}/{{ $labels.job }} were incomplete, so damage may go unnoticed.
+          description: No scan of {{ $labels.namespace }}/{{ $labels.job }} was complete for three intervals, so damage may go unnoticed.
           runbook_url: docs/operations/runbooks.md#kvorumscanincomplete
 
       - alert: KvorumApplyLag

@@ -101,8 +101,8 @@ class Seat:
 
     @property
     def can_take_over(self) -> bool:
-        """A voter that rebuilds would lose its new store by leading."""
-        return self.voter and self.reachable and self.caught_up and not self.rebuilds
+        """Whether it could lead now."""
+        return self.voter and self.reachable and self.caught_up
 
 
 @dataclass(frozen=True, slots=True)
@@ -193,13 +193,13 @@ def find_heir(own: NodeId, intent: Intent | None, seats: Iterable[Seat]) -> Node
     The next leader when this node stops: a wanted voter that can be reached and has caught up.
 
     Of several, the one that started last: in a rollout it was restarted already, so leadership can stay there.
-    A damaged voter comes last, because it would hand over again.
+    A damaged voter comes late, because it would hand over again. One that rebuilds would drop its new store.
     """
     if intent is None or not intent.counts:
         return None
     wanted = [seat for seat in seats if seat.node_id != own and intent.wants(seat.node_id)]
     heirs = [seat for seat in wanted if seat.can_take_over]
-    return min(heirs, key=lambda seat: (seat.damaged, seat.uptime_s)).node_id if heirs else None
+    return min(heirs, key=lambda seat: (seat.rebuilds, seat.damaged, seat.uptime_s)).node_id if heirs else None
 
 
 def watch_absences(

@@ -533,8 +533,8 @@ class Scaler:
     # --- telling ---
 
     def heir(self) -> NodeId | None:
-        """The next leader when this node stops; None means the voter that has most of the log."""
-        return find_heir(self._pod.ordinal, self._intent, self._seats())
+        """The next leader when this node is told to stop; None leaves the choice to `Handover`."""
+        return find_heir(self._pod.ordinal, self._intent, [seat for seat in self._seats() if not seat.rebuilds])
 
     def wants(self, node_id: NodeId) -> bool:
         """Whether the StatefulSet wants a pod with this ordinal, as last read."""

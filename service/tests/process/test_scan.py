@@ -1,7 +1,6 @@
 """Real nodes scan their data every second."""
 
 import asyncio
-import shutil
 import sys
 from contextlib import closing
 
@@ -9,7 +8,7 @@ import pytest
 
 from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
 from kvorum.storage.rocksdict_engine import RocksdictEngine
-from tests.support.damage import fill, flip, flip_value, is_damaged, key_of, next_scan, scan_of
+from tests.support.damage import fill, flip, flip_value, is_damaged, key_of, next_scan, scan_of, value_of
 from tests.support.harness import kvorum, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -44,34 +43,42 @@ async def test_scan_marks_a_damaged_node_which_serves_on(make_cluster, file):
 
 
 @pytest.mark.extended
-async def test_replica_that_differs_is_reported_until_it_is_replaced(make_cluster):
-    """The cluster is idle, so no entry follows the index of a scan."""
-    cluster = make_cluster(3, OFTEN, patient=False)
+async def test_outvoted_replica_steps_aside_until_it_is_rebuilt(make_cluster, tmp_path):
+    """The cluster is idle, so no entry follows the index of a scan. Nodes may rebuild by themselves."""
+    cluster = make_cluster(3, OFTEN + "[cluster]\nrebuild_damaged = true\n", patient=False)
     await cluster.serve()
     await fill(cluster)
-    odd = cluster.nodes[2]
+    odd, *others = cluster.nodes
     odd.stop()
-    (store,) = cluster.data_directory(2).glob("state*")
+    (store,) = cluster.data_directory(0).glob("state*")
     with closing(RocksdictEngine.open(store)) as engine:
         batch = engine.batch()
         batch.delete(CURRENT_DEFAULT + key_of(7))
         engine.write(batch)
-    await cluster.serve()
+    odd.start()
 
-    for node in cluster.nodes:
-        await eventually(lambda node=node: scan_of(node)["differing_groups"] == [[0, 1], [2]], "the difference")
-        await eventually(node.ready, "a ready node")
-        assert (node.metrics()["kvorum_scan_replicas_differ"], is_damaged(node)) == (1, False)
-    status, check = [await asyncio.to_thread(kvorum, name, "--endpoints", odd.endpoint) for name in ("status", "check")]
-    assert "the data of nodes 0, 1 differs from that of node 2" in status.stdout
-    assert "last complete scan: 2" in status.stdout
+    async def run(*words, nodes=cluster.nodes):
+        return await asyncio.to_thread(kvorum, *words, "--endpoints", ",".join(node.endpoint for node in nodes))
+
+    async def rows_in_backup(nodes):
+        file = tmp_path / f"of-{len(nodes)}.snapshot"
+        await run("snapshot", "save", str(file), nodes=nodes)
+        return file.read_bytes().count(value_of(7))
+
+    for node in others:
+        await eventually(lambda node=node: scan_of(node)["differing_groups"] == [[1, 2], [0]], "the difference")
+    await eventually(lambda: odd.page()["members"][0]["aside"] and not odd.ready(), "the node steps aside")
+    assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
+    status, check, verify = [await run(name) for name in ("status", "check", "verify")]
+    assert "the data of nodes 1, 2 differs from that of node 0" in status.stdout
     assert (check.returncode, "differs" in check.stdout) == (1, True)
+    assert (verify.returncode, verify.stdout.split()[-1], "member rebuild 0" in verify.stderr) == (1, "DIFFERENT", True)
+    assert await rows_in_backup([odd]) < await rows_in_backup(cluster.nodes)
+    assert "rebuild" not in odd.page()
 
-    odd.stop()
-    shutil.rmtree(cluster.data_directory(2))
-    await cluster.serve()
+    assert (await run("member", "rebuild", "0")).returncode == 0
     await next_scan(cluster.nodes)
-    assert [scan_of(node)["differing_groups"] for node in cluster.nodes] == [[], [], []]
+    assert [(scan_of(node)["differing_groups"], is_damaged(node)) for node in cluster.nodes] == [([], False)] * 3
 
 
 @pytest.mark.extended

@@ -10,7 +10,7 @@ import time
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.releases.released import NINTH, TENTH
+from tests.releases.released import ELEVENTH, NINTH, TENTH
 from tests.support.damage import fill, next_scan, scan_of
 from tests.support.harness import ask, newcomers, voters
 from tests.support.waiting import PATIENCE_S, eventually
@@ -112,16 +112,16 @@ async def remove_member(cluster):
 
 @pytest.mark.extended
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("release", [NINTH, TENTH], ids=["0.9.0", "0.10.0"])
+@pytest.mark.parametrize("release", [NINTH, TENTH, ELEVENTH], ids=["0.9.0", "0.10.0", "0.11.0"])
 async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
     """After each event, a new scan is complete on all nodes. 0.9.0 knows no scan, and 0.10.0 no pieces."""
     settings = "[mvcc]\nretention_seconds = 2\n[consensus]\nelection_timeout_ms = 3000\n"
     cluster = make_cluster(3, settings)
     for node in cluster.nodes:
-        node.program, node.environment = release.program, dict(OFTEN) if release is TENTH else {}
+        node.program, node.environment = release.program, {} if release is NINTH else dict(OFTEN)
     await cluster.serve()
     await fill(cluster)
-    if release is TENTH:
+    if release is not NINTH:
         await next_scan(cluster.nodes)
 
     async with churning(cluster):
@@ -135,11 +135,12 @@ async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
 
 
 @pytest.mark.extended
-async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster):
+@pytest.mark.parametrize("release", [TENTH, ELEVENTH], ids=["0.10.0", "0.11.0"])
+async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster, release):
     """Each release shows the scan that the other one has made."""
     cluster = make_cluster(1, "[http]\nenabled = true\n").alone()
     (node,) = cluster.nodes
-    for writer, reader in ((TENTH.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, TENTH.program)):
+    for writer, reader in ((release.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, release.program)):
         began_ms = time.time() * 1000
         node.program, node.environment = writer, dict(OFTEN)
         await cluster.serve()

@@ -9,6 +9,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 from kvorum.cluster.birth import Listed
+from kvorum.cluster.changes import Action, Change
 from kvorum.config.pod import Pod
 from kvorum.config.settings import Consensus, Discovery, Settings
 from kvorum.core.algorithms import DEFAULT
@@ -19,6 +20,7 @@ from kvorum.kubernetes.decision import GONE, Intent
 from kvorum.kubernetes.scaler import Scaler
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World, seat
+from tests.support.worlds import held, written
 
 GRACE_S = 120.0
 """As in the chart: then a pod is killed."""
@@ -234,3 +236,26 @@ class StatefulSet:
 
     def state(self, ordinal):
         return self.scalers[ordinal].status()["state"]
+
+
+async def grown(pods):
+    """Start the pods and wait until all of them vote; some data, acknowledged."""
+    pods.reconcile()
+    await pods.settled(pods.wanted)
+    return await written(pods.world, pods.first, 5, b"a")
+
+
+async def lead(pods, ordinal):
+    """Make a certain pod lead."""
+    leader = pods.world.leader()
+    if leader.node_id != ordinal:
+        change = Change(Action.TRANSFER, ordinal)
+        leader.change(change, 10.0)
+    await pods.world.until(
+        lambda: (found := pods.world.leader()) is not None and found.node_id == ordinal, within_s=20, what="it leads"
+    )
+
+
+async def data_is_there(pods, wanted):
+    for ordinal in sorted(pods.present & pods.wanted):
+        await held(pods.world, ordinal, wanted)

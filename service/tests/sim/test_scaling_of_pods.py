@@ -12,35 +12,12 @@ from kvorum.kubernetes._turns import PodState
 from kvorum.kubernetes.decision import ScaleState
 from kvorum.kubernetes.scaler import LEADERLESS_S, LEAVE_S
 from kvorum_sim import sicknesses
-from tests.sim.pods import GRACE_S, StatefulSet
-from tests.support.worlds import held, made, written
+from tests.sim.pods import GRACE_S, StatefulSet, data_is_there, grown, lead
+from tests.support.worlds import made, written
 
 LONG_AWAY_S = 120
 """Twice the time after which the leader removes a pod that was scaled away."""
 SEEDS = range(2)
-
-
-async def grown(pods):
-    """Start the pods and wait until all of them vote; some data, acknowledged."""
-    pods.reconcile()
-    await pods.settled(pods.wanted)
-    return await written(pods.world, pods.first, 5, b"a")
-
-
-async def lead(pods, ordinal):
-    """Make a certain pod lead."""
-    leader = pods.world.leader()
-    if leader.node_id != ordinal:
-        change = Change(Action.TRANSFER, ordinal)
-        leader.change(change, 10.0)
-    await pods.world.until(
-        lambda: (found := pods.world.leader()) is not None and found.node_id == ordinal, within_s=20, what="it leads"
-    )
-
-
-async def data_is_there(pods, wanted):
-    for ordinal in sorted(pods.present & pods.wanted):
-        await held(pods.world, ordinal, wanted)
 
 
 @pytest.mark.parametrize("seed", SEEDS)

@@ -1006,7 +1006,7 @@ tests:
           - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0}
             exp_annotations:
               summary: a kvorum node has damaged data
-              description: Node k-0 of db/bad has found damage in its files, or cannot read one of them.
+              description: Node k-0 of db/bad has found damage in its files, cannot read one of them, or differs from the majority.
               runbook_url: docs/operations/runbooks.md#kvorumnodedamaged
       - eval_time: 17m
         alertname: KvorumNodeDamaged
@@ -1069,7 +1069,7 @@ tests:
           - exp_labels: {severity: warning, namespace: db, job: bad}
             exp_annotations:
               summary: a kvorum cluster does not finish its scans
-              description: Three scans in a row of db/bad were incomplete, so damage may go unnoticed.
+              description: No scan of db/bad was complete for three intervals, so damage may go unnoticed.
               runbook_url: docs/operations/runbooks.md#kvorumscanincomplete
       - eval_time: 70m
         alertname: KvorumScanIncomplete

@@ -11,7 +11,7 @@ import structlog
 
 from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
 from kvorum.core.errors import StorageFailedError
-from kvorum.integrity.damage import Damage
+from kvorum.integrity.damage import Damage, with_advice
 from kvorum.integrity.mark import MarkedFiles, decode_mark, encode_mark
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
@@ -175,3 +175,48 @@ def test_failed_read_of_rocksdb_has_fields(node, words):
     """The binding raises a bare exception."""
     node.damage.report_if_damage(Exception(f"IO error: While pread offset 7 len 9: {node.path / node.table}: {words}"))
     assert [finding[1:] for finding in node.damage.findings] == [(Fault.READ, node.table, 7)]
+
+
+def test_verdict_of_the_scan_outlasts_a_restart_and_stops_no_sweep(node):
+    """A verdict on a store that a snapshot has replaced is ignored."""
+    node.damage.take_verdict("state.7", is_outvoted=True)
+    assert node.later() == Condition.SOUND
+
+    node.damage.take_verdict("state", is_outvoted=True)
+    node.restart()
+    assert (node.later(), node.damage.is_outvoted) == (Condition.DAMAGED, True)
+    assert (node.damage.has_bad_file, node.damage.may_be_in_table) == (False, False)
+
+    node.damage.take_verdict("state", is_outvoted=False)
+    assert node.later() == Condition.SOUND
+
+
+def test_end_of_a_verdict_ends_no_other_finding(node):
+    """Reports name the file first."""
+    node.damage.take_verdict("state", is_outvoted=True)
+    node.damage.report_if_damage(failure(node.table, Fault.CHECKSUM))
+    assert node.damage.status()["damage"]["fault"] == "checksum"
+    node.damage.take_verdict("state", is_outvoted=False)
+    assert node.later() == Condition.DAMAGED
+
+
+@pytest.mark.parametrize(("file", "passes"), [("log/gone.wal", True), ("log/*", False), ("state/000999.sst", False)])
+def test_wrong_checksum_goes_only_with_a_segment_of_the_log(node, file, passes):
+    """That is no read error, so it is not counted as one."""
+    node.damage.report_if_damage(failure(node.file(file) if "*" in file else file, Fault.CHECKSUM))
+    node.restart()
+    assert (node.later() == Condition.SOUND, passed_total(node)) == (passes, 0)
+
+
+def test_read_error_names_the_way_out_and_is_counted_when_it_passes(node):
+    """Btrfs and ZFS report a flipped bit as a read error that never passes."""
+    error = failure(node.table)
+    node.damage.report_if_damage(error)
+    assert node.damage.status()["damage"]["advice"].endswith("Only then advice")
+    assert str(with_advice(error, "replace it")).endswith("replace it")
+    assert (passed_total(node), node.later(), passed_total(node)) == (0, Condition.SOUND, 1)
+
+
+def passed_total(node):
+    (metric,) = (each for each in node.damage.metrics() if each.name == "kvorum_node_read_errors_passed_total")
+    return sum(value for _, value in metric.samples)

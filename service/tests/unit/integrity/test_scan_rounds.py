@@ -184,3 +184,39 @@ async def test_clock_that_was_years_ahead_puts_no_scan_off(tmp_path):
     assert await live(cluster, 30) == [24]
     cluster.clock_error_s = 0
     assert await live(cluster, 30) == [31, 55]
+
+
+@pytest.mark.parametrize("odd", [0, 2], ids=["leader", "follower"])
+async def test_mark_lasts_until_a_scan_finds_the_replica_equal(cluster, odd):
+    """All nodes lose their files ``scan`` in a power cut, and a program then writes the key again."""
+    cluster.nodes[odd].lose(KEYS[5])
+    await cluster.after(DAY_S)
+    assert cluster.outvoted == [odd]
+
+    for node in cluster.nodes:
+        await node.stop()
+        (cluster.folder / str(node.number)).unlink()
+        node.start()
+    cluster.log.append(Store.set(KEYS[5], b"again"))
+    await cluster.after(REPEAT_S)
+    assert cluster.outvoted == [odd]
+
+    cluster.nodes[odd].store = Store()  # it applies the whole log again
+    await cluster.after(DAY_S)
+    assert cluster.outvoted == []
+
+
+async def test_leader_without_a_scan_counts_as_incomplete_scans(cluster):
+    """No round begins, so only the time tells."""
+    await cluster.after(DAY_S)
+    follower = cluster.nodes[1]
+    cluster.now_s += 4 * DAY_S
+    follower.scan.look()
+    assert follower.status["incomplete"] == 4
+
+
+async def test_round_that_stands_still_counts_as_incomplete_scans(cluster):
+    """No step ends."""
+    await cluster.after(DAY_S, until=lambda: True)
+    cluster.now_s += 3 * DAY_S
+    assert cluster.statuses("incomplete") == [4] * 3

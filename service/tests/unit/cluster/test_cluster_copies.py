@@ -1,0 +1,47 @@
+"""Which changes would give up the last sound copy."""
+
+import pytest
+
+from kvorum.cluster.changes import Action, Change, Facts, plan
+from kvorum.cluster.copies import Copies, Differences
+from kvorum.core.cluster import Configuration, Member
+
+VOTERS = (0, 1, 2)
+
+
+def copies(*, answering=VOTERS, damaged=(), outvoted=(), disputes=()):
+    return Copies.of(answering, damaged, Differences(frozenset(outvoted), disputes))
+
+
+@pytest.mark.parametrize(
+    ("known", "remaining", "words"),
+    [
+        (copies(), [0], None),
+        (copies(damaged=[0]), [0, 1], None),
+        (copies(damaged=[0]), [0], "rebuild 0"),
+        (copies(damaged=[1], outvoted=[2]), [1, 2], "nodes 1, 2"),
+        (copies(damaged=VOTERS), [0, 1], "rebuild 0"),
+        (copies(damaged=VOTERS), [*VOTERS, 3], None),
+        (copies(damaged=[0], answering=[0, 2]), [0, 1], "rebuild 0"),
+        (copies(answering=[2]), [0, 1], "has answered"),
+        (copies(disputes=[[0, 1], [2]]), [1, 2], None),
+        (copies(disputes=[[0, 1], [2]]), [0, 1], None),
+        (copies(disputes=[[0, 1], [2]]), [2], "the data of nodes 0, 1"),
+        (copies(disputes=[[0], [1], [2]]), [0, 1], "the data of node 2"),
+        (copies(disputes=[[0], [3]]), [0, 1], None),
+    ],
+)
+def test_a_sound_copy_must_remain(known, remaining, words):
+    """A silent voter may be damaged. Without a majority, each largest group may be right. Node 3 does not vote."""
+    flaw = known.flaw(VOTERS, remaining)
+    assert flaw is None if words is None else words in flaw
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("action", [Action.REMOVE, Action.REPLACE])
+def test_only_force_gives_up_the_last_sound_node(action, force):
+    """That node is down, and the other two have a quorum."""
+    members = Configuration.of(Member(n, f"n{n}:1", f"n{n}:2", incarnation=1) for n in VOTERS)
+    facts = Facts(0, 9, {}, frozenset({0, 1}), copies(answering=[0, 1], damaged=[0], outvoted=[1]))
+    found = plan(members, Change(action, 2, force=force), facts)
+    assert (found.ok, found.following is not None, "member rebuild 0" in found.text) == (force, force, not force)
