@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvorum_client._calls.batches import PAGE_KEYS, key_pages, look_up
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._transactions.transaction import means_unknown_family
-from kvorum_client.errors import InvalidRequestError
+from kvorum_client.errors import InvalidRequestError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
@@ -17,6 +17,9 @@ if TYPE_CHECKING:
 
 WAIT_MS: Final = 100
 """For a node that is behind the one that named a version."""
+
+SMALLER: Final = 10
+"""If no node can give a page, the following pages are smaller by this factor."""
 
 UNKNOWN: Final = -1.0
 """The time to live of a key that was deleted since, if the node cannot tell whether it had one, or a lease."""
@@ -46,6 +49,7 @@ class Past:
         self._watched = [(begin, end, family)]
         self._family = family
         self._version = self._followed = version
+        self._page_keys = PAGE_KEYS
         self._expired: set[bytes] = set()
         self.unknown = 0
         """Rows of `pages` with `UNKNOWN`."""
@@ -62,10 +66,10 @@ class Past:
 
     async def pages(self) -> AsyncIterator[list[Row]]:
         """All rows in order. Each has what is left of its time to live when the page is read."""
-        fields: dict[str, object] = {**self._range, "read_version": self._version, "limit": PAGE_KEYS}
+        fields: dict[str, object] = {**self._range, "read_version": self._version}
         while True:
             try:
-                page = await self._call("snapshotGetRange", fields)
+                page = await self._page(fields)
             except InvalidRequestError as problem:
                 if means_unknown_family(problem, self._family):
                     return
@@ -80,6 +84,16 @@ class Past:
             if not page.has_more:
                 return
             fields["begin_key"] = page.next_key
+
+    async def _page(self, fields: dict[str, object]) -> Any:
+        """One node gives a whole page. If all nodes are damaged within it, they may still give its parts."""
+        while True:
+            try:
+                return await self._call("snapshotGetRange", fields | {"limit": self._page_keys})
+            except UnavailableError as problem:
+                if problem.code != "INTERNAL" or self._page_keys == 1:
+                    raise
+                self._page_keys = max(1, self._page_keys // SMALLER)
 
     async def rows(self, keys: Sequence[bytes]) -> AsyncIterator[list[Row]]:
         """Like `pages`, for these keys; one that is missing has no time to live, like one of a lease."""

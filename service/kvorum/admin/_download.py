@@ -22,15 +22,19 @@ def download(
     warn: Callable[[str], object],
     *,
     can_start_over: bool = True,
+    is_routine: bool = True,
 ) -> Saved:
     """
     Give a snapshot to ``write``. A pipe cannot start over, because its reader has the first bytes already.
+
+    An outvoted node gives its data only to a backup that names no other node, and is not routine: one that neither a
+    restore nor retention will take for the newest one of a prefix.
 
     Raises:
         AdminError: No node begins to send.
         SnapshotFileError: No node sends a whole snapshot, or the destination fails.
     """
-    if client.has_several_nodes:  # only a backup that names one node may hold outvoted data
+    if is_routine or client.has_several_nodes:
         path += f"{'&' if '?' in path else '?'}prefer_sound=true"
     response = client.open("GET", path)
     while True:

@@ -9,6 +9,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
 _RUNBOOK: Final = "docs/operations/runbooks.md#kvorumreplicasdiffer"
+_UNMARKED: Final = (
+    ". No scan has found that yet, so the node still serves. While it leads, a rebuild of another node copies its data"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +54,7 @@ class Minority:
         if not self.majority:
             return [*lines, f"no majority agrees, and {leads}", f"next: save a backup from each node. See {_RUNBOOK}"]
         for node_id in self.outvoted:
-            effect = "" if node_id in self.marked else ". It goes on serving until a scan finds that too"
+            effect = "" if node_id in self.marked else _UNMARKED
             lines.append(f"node {node_id} is outvoted by the majority{effect}")
         return [*lines, leads, *(f"next: {step}" for step in self._steps()), f"see {_RUNBOOK}"]
 

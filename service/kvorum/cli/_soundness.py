@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.damage import Fault
 from kvorum.observe.sickness import describe_difference
@@ -13,6 +13,11 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     Pages = Mapping[str, Mapping[str, Any]]
+
+NO_SOURCE: Final = (
+    "all nodes are damaged, so no rebuild can help. Stop the writers, restart no node, and run kvorum export "
+    "immediately (docs/operations/damage.md#if-all-nodes-are-damaged)"
+)
 
 
 def scan_lines(pages: Pages) -> list[str]:
@@ -40,10 +45,20 @@ def has_bad_file(page: Mapping[str, Any]) -> bool:
 def damage_lines(pages: Pages) -> list[str]:
     """For each damaged node: what it has found, and what to do."""
     damaged = {page["node_id"]: page for page in pages.values() if "damage" in page}
-    return [
-        f"node {node_id} says that its data is damaged: {page['damage']['cause']}\n{_way_out(page)}"
+    causes = {
+        node_id: f"node {node_id} says that its data is damaged: {page['damage']['cause']}"
         for node_id, page in sorted(damaged.items())
-    ]
+    }
+    if _all_have_wrong_checksums(damaged):
+        return [*causes.values(), f"what to do: {NO_SOURCE}"]
+    return [f"{cause}\n{_way_out(damaged[node_id])}" for node_id, cause in causes.items()]
+
+
+def _all_have_wrong_checksums(damaged: Mapping[int, Mapping[str, Any]]) -> bool:
+    """No rebuild can help then. A single node has advice of its own."""
+    members = {member["node_id"] for page in damaged.values() for member in page.get("members", ())}
+    marked = {node_id for node_id, page in damaged.items() if page["damage"].get("fault") == Fault.CHECKSUM}
+    return len(members) > 1 and members <= marked
 
 
 def _way_out(page: Mapping[str, Any]) -> str:
@@ -51,7 +66,7 @@ def _way_out(page: Mapping[str, Any]) -> str:
     if rebuild.get("phase") in Phase.RUNNING:
         return "what to do: wait, because the node is rebuilding its store"
     advice = f"what to do: {page['damage']['advice']}"
-    return f"the node has not rebuilt its store: {rebuild['reason']}\n{advice}" if rebuild.get("reason") else advice
+    return f"{advice}\nthe node has not rebuilt its store: {rebuild['reason']}" if rebuild.get("reason") else advice
 
 
 def rebuild_lines(pages: Pages) -> list[str]:

@@ -16,6 +16,7 @@ from kvorum.cli.http_ports import end
 from kvorum.cli.nodes import Asked, ask, newest_view, without_leader
 from kvorum.cli.output import console, fail, note, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
 from kvorum.cli.target import Target, cluster, timeout_option
+from kvorum.cluster.copies import KEEP_THE_DIRECTORY
 from kvorum.config._member_list import KEEPS_ITS_PLACE
 from kvorum.core.exit_codes import ExitCode
 
@@ -101,7 +102,10 @@ def promote_member(target: Target, node_id: NodeId, force: Force = False) -> Non
 def remove_member(target: Target, node_id: NodeId, force: Force = False) -> None:
     """Remove a node permanently, whether it runs or not. Its data directory cannot be used again."""
     document = _change(target, "/admin/members/remove", {"node_id": node_id, "force": force})
-    _done(target, document, "stop its process and delete its data directory, which cannot be used again")
+    deletion = (
+        "" if KEEP_THE_DIRECTORY in document["text"] else " and delete its data directory, which cannot be used again"
+    )
+    _done(target, document, f"stop its process{deletion}")
     _explain_places(target)
 
 

@@ -197,7 +197,7 @@ class SaveCommand:
         path = "/snapshot?stale=true" if stale else "/snapshot"
         with one_line_if_it_fails(_INTERRUPTED):
             try:
-                saved = download(client, path, self._write, note, can_start_over=self._to.folder is not None)
+                saved = self._download(client, path)
             except SnapshotFileError as problem:
                 if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
                     report_failure(target.admin(REPORT_TIMEOUT_S), problem)
@@ -233,6 +233,11 @@ class SaveCommand:
         if up_to is None:
             text += ". Nothing is missing if this was the only node, as with a file: database"
         self._finish(saved, text, *self._listed(saved, None), cluster=None)
+
+    def _download(self, client: AdminClient, path: str) -> Saved:
+        is_pipe = self._to.folder is None
+        is_routine = not (is_pipe or self._to.name)
+        return download(client, path, self._write, note, can_start_over=not is_pipe, is_routine=is_routine)
 
     def _write(self, chunks: Iterable[bytes]) -> Saved:
         with progress("saving") as advanced:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from kvorum.cluster.copies import KEEP_THE_DIRECTORY
 from kvorum.config.endpoints import same_endpoint, split_endpoint
 from kvorum.core.cluster import Configuration, Member
 
@@ -143,20 +144,30 @@ def plan(current: Configuration, change: Change, facts: Facts, *, again: bool = 
     else:
         msg = f"no configuration follows from {change.action}"
         raise ValueError(msg)
-    if found.following is None or change.force or found.following.voters == current.voters:
+    return _checked(current, found, change, facts)
+
+
+def _checked(current: Configuration, found: Plan, change: Change, facts: Facts) -> Plan:
+    if found.following is None or found.following.voters == current.voters:
         return found
-    flaw = voters_flaw(current, found.following, facts.reachable, facts.copies)
-    return Plan(None, flaw, ok=False) if flaw else found
+    if not change.force:
+        flaw = voters_flaw(current, found.following, facts.reachable, facts.copies)
+        return Plan(None, flaw, ok=False) if flaw else found
+    if _copies_flaw(current, found.following, facts.copies):
+        return found._replace(text=f"{found.text}; {KEEP_THE_DIRECTORY}")
+    return found
 
 
 def voters_flaw(
     current: Configuration, following: Configuration, reachable: frozenset[NodeId], copies: Copies | None
 ) -> str | None:
     """Why the voters may change only by force; None if they may."""
-    if flaw := quorum_flaw(following, reachable):
-        return flaw
+    return quorum_flaw(following, reachable) or _copies_flaw(current, following, copies)
+
+
+def _copies_flaw(current: Configuration, following: Configuration, copies: Copies | None) -> str | None:
     flaw = None if copies is None else copies.flaw(current.voters, following.voters)
-    return f"{flaw}. Force the change only if you can do without that data" if flaw else None
+    return f"{flaw}. A forced change can lose data" if flaw else None
 
 
 def _endpoint_flaw(current: Configuration, node_id: NodeId, client: str, peer: str) -> str | None:
@@ -240,14 +251,20 @@ def _remove(current: Configuration, member: Member) -> Plan:
     return Plan(following, f"node {member.node_id} is removed")
 
 
+def _leader_stays(current: Configuration, following: Configuration, facts: Facts) -> str:
+    """No damaged node would take over, so the advice to move the leader would lead nowhere."""
+    flaw = _copies_flaw(current, following, facts.copies) if following.voters else None
+    return flaw or f"node {facts.node_id} leads; let another one lead first: kvorum leader move"
+
+
 def _replace(current: Configuration, member: Member, change: Change, facts: Facts) -> Plan:
     client, peer = change.client_endpoint or member.client_endpoint, change.peer_endpoint or member.peer_endpoint
     fresh = Member(member.node_id, client, peer, voter=False)
     if fresh == member:
         return Plan(None, f"the seat of node {member.node_id} waits for a new data directory already")
-    if member.node_id == facts.node_id:
-        return Plan(None, f"node {member.node_id} leads; let another one lead first: kvorum leader move", ok=False)
     following = with_member(current, fresh)
+    if member.node_id == facts.node_id:
+        return Plan(None, _leader_stays(current, following, facts), ok=False)
     if not following.voters:
         return Plan(None, f"node {member.node_id} is the last voter and cannot be replaced", ok=False)
     if member.node_id in facts.reachable and not change.force:

@@ -14,6 +14,12 @@ if TYPE_CHECKING:
 
     from kvorum.core.ids import NodeId
 
+KEEP_THE_DIRECTORY: Final = (
+    "keep its data directory, which may hold the last sound copy "
+    "(docs/operations/recover.md#get-the-data-out-of-a-removed-node)"
+)
+"""About a node that was removed by force."""
+
 _LAST_COPY: Final = "docs/operations/damage.md#the-last-sound-copy"
 
 
@@ -45,20 +51,33 @@ class Copies:
         if set(voters) <= set(remaining):
             return None
         if self.sound.isdisjoint(remaining):
-            if unsound := sorted(self.unsound.intersection(remaining)):
+            return self._none_is_sound(voters, remaining)
+        return self._decides_dispute(voters, remaining) if self.disputes else None
+
+    def _decides_dispute(self, voters: Collection[NodeId], remaining: Collection[NodeId]) -> str | None:
+        """The largest group must keep a voter. Groups of one size must keep all, or a removal would make a majority."""
+        largest = [group for group in self.disputes if len(group) == len(self.disputes[0])]
+        for group in largest:
+            leaving = set(group).intersection(voters).difference(remaining)
+            if leaving and (len(largest) > 1 or set(group).isdisjoint(remaining)):
                 return (
-                    f"no sound copy would be left: the data of {_nodes(unsound)} is damaged, or differs from the "
-                    f"majority's. First run kvorum member rebuild {unsound[0]} ({_LAST_COPY})"
-                )
-            return f"no sound copy may be left: no voter that would remain has answered ({_LAST_COPY})"
-        for group in self.disputes:
-            is_largest = len(group) == len(self.disputes[0])
-            if is_largest and set(group).isdisjoint(remaining) and not set(group).isdisjoint(voters):
-                return (
-                    f"the replicas differ, and no voter would keep the data of {_nodes(group)}, which may be the right "
-                    f"one. First choose a copy, and rebuild the other nodes ({_LAST_COPY})"
+                    f"the replicas differ, and the data of {_nodes(group)} may be the right one. "
+                    f"First choose a copy, and rebuild the other nodes ({_LAST_COPY})"
                 )
         return None
+
+    def _none_is_sound(self, voters: Collection[NodeId], remaining: Collection[NodeId]) -> str:
+        if not (unsound := sorted(self.unsound.intersection(remaining))):
+            return f"no sound copy may be left: no voter that would remain has answered ({_LAST_COPY})"
+        rebuild = f"run kvorum member rebuild {unsound[0]}"
+        if not self.sound.isdisjoint(voters):
+            way = f"First {rebuild}"
+        elif silent := sorted(set(voters) - self.unsound):  # a rebuild would find no source
+            way = f"First start {_nodes(silent)} with the old data directory, and {rebuild}"
+        else:
+            way = "No voter is sound, so keep them all, and save the data"
+        flaw = f"the data of {_nodes(unsound)} is damaged, or differs from the majority's"
+        return f"no sound copy would be left: {flaw}. {way} ({_LAST_COPY})"
 
 
 def _nodes(node_ids: Sequence[NodeId]) -> str:

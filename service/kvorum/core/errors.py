@@ -11,7 +11,8 @@ from typing import Final, NamedTuple
 
 REBUILD: Final = (
     "rebuild this member from its peers: move its data directory away and start it again, and they fill an empty one. "
-    "A node without peers needs a backup (kvorum snapshot restore); keep its directory, which is the only copy"
+    "Do that only if the other nodes are a healthy majority. Otherwise keep the directory, which may be the only copy, "
+    "and see docs/operations/recover.md. A node without peers needs a backup (kvorum snapshot restore)"
 )
 """What to do about damaged data; neither the log nor the store can be made from the other alone."""
 

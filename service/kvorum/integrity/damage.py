@@ -33,7 +33,7 @@ _IF_IT_LASTS: Final = (
     "working storage is damaged: btrfs, ZFS and a bad sector report damage in this way. Only then"
 )
 _SAVE_FIRST: Final = (
-    "this node may still hold the only right copy, so first save a backup from it "
+    "save a backup from this node, which may hold the only right copy "
     "(docs/operations/runbooks.md#kvorumreplicasdiffer). Then"
 )
 
@@ -266,10 +266,10 @@ class Damage:
         self._member.condition_changed()
 
     def _advice_on(self, finding: Finding) -> str:
+        cure = f"{_SAVE_FIRST} {self._advice}" if self.is_outvoted else self._advice
         if finding.fault == Fault.READ:
-            lasting = f"{_IF_IT_LASTS} {self._advice}"
-            return f"check the storage: the node recovers by itself once it can read the file. {lasting}"
-        return f"{_SAVE_FIRST} {self._advice}" if finding.fault == Fault.OUTVOTED else self._advice
+            return f"check the storage: the node recovers by itself once it can read the file. {_IF_IT_LASTS} {cure}"
+        return cure
 
     # --- the mark ---
 

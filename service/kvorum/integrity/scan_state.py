@@ -45,6 +45,10 @@ def differences_among(hashes: Mapping[Replica, str], number: int) -> Differences
     return {(one, other): number for one, other in combinations(sorted(hashes), 2) if hashes[one] != hashes[other]}
 
 
+def _is_majority(group: Collection[Replica], members: Configuration) -> bool:
+    return len({replica.node_id for replica in group}.intersection(members.voters)) >= members.quorum
+
+
 @dataclass(frozen=True)
 class ScanState:
     """
@@ -54,7 +58,7 @@ class ScanState:
     older than the round was in a piece that all voters have hashed at one index. `differences` has every mismatch from
     the round `complete` on, as long as both replicas exist.
 
-    A replica stays in `outvoted` as long as it has a difference with a replica that is not outvoted.
+    A replica stays in `outvoted` until it differs from no sound replica, or a later scan finds it in a majority.
 
     `merged` keeps the invariant, so states may arrive late, twice, or from a former leader.
     """
@@ -129,11 +133,11 @@ class ScanState:
         """
         Outvote the replicas that differ from a majority of the voters, and end the verdicts that have lost their cause.
 
-        An outvoted replica counts for no majority, so a majority is left after each verdict.
+        An outvoted replica outvotes nobody, so a majority is left after each verdict.
         """
-        outvoted = self._standing_verdicts()
+        outvoted = self._standing_verdicts(members)
         for opponents, group in self._groups(without=outvoted).items():
-            if len({replica.node_id for replica in group}.intersection(members.voters)) >= members.quorum:
+            if _is_majority(group, members):
                 outvoted |= dict.fromkeys(opponents, self.latest.number)
         if self._groups(without=outvoted):  # a later piece has split the majority of this round
             outvoted = {replica: number for replica, number in outvoted.items() if number < self.latest.number}
@@ -141,9 +145,15 @@ class ScanState:
             outvoted = {}
         return replace(self, outvoted=outvoted)
 
-    def _standing_verdicts(self) -> dict[Replica, int]:
+    def _standing_verdicts(self, members: Configuration) -> dict[Replica, int]:
         pairs = [pair for pair in self.differences if not self.outvoted.keys() >= set(pair)]
-        return {replica: number for replica, number in self.outvoted.items() if any(replica in pair for pair in pairs)}
+        majority = next((group for group in self.groups() if _is_majority(group, members)), [])
+
+        def stands(replica: Replica, number: int) -> bool:
+            was_compared_again = self.complete is not None and self.complete.number > number
+            return any(replica in pair for pair in pairs) and not (was_compared_again and replica in majority)
+
+        return {replica: number for replica, number in self.outvoted.items() if stands(replica, number)}
 
     def groups(self) -> list[list[Replica]]:
         """The replicas that differ from the same other ones, the largest group first. Empty without a difference."""

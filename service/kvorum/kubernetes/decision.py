@@ -396,10 +396,7 @@ def _lead(s: Situation) -> Decision:
     if not intent.counts:
         return _at_rest(intent)
     if not s.leads:
-        hopeless = None if s.leader_known else unreachable_quorum(intent, s.seats)
-        if hopeless is not None:
-            return Decision(ScaleState.NO_QUORUM, hopeless)
-        return Decision(ScaleState.FOLLOWING, "the leader adds and removes members")
+        return _follow(s, intent)
     if s.intent_age_s > FRESH_S:
         return Decision(ScaleState.UNKNOWN, f"the size of the StatefulSet was last read {s.intent_age_s:.0f} s ago")
     found = [_keep_or_let_go(seat, s, intent) for seat in find_surplus(intent, s.seats)] or [_fill(s, intent)]
@@ -407,12 +404,28 @@ def _lead(s: Situation) -> Decision:
     first = min(found, key=lambda one: (one.step != Step.REMOVE, one.state != ScaleState.BLOCKED))
     if s.change_open:
         return Decision(first.state, "a change of the membership is under way")
-    came = next((peer for peer in sorted(s.unjoined) if intent.wants(peer) and not s.has_seat(peer)), None)
+    came = _newcomer(s, intent)
     if came is not None and s.auto_join:
         return Decision(ScaleState.GROWING, f"node {came} is empty and wanted", Step.ADD, came)
     if came is not None and first.step != Step.REMOVE:
         return Decision(ScaleState.GROWING, f"node {came} is wanted, but auto_join is off: kvorum member add")
     return first
+
+
+def _follow(s: Situation, intent: Intent) -> Decision:
+    """A surplus leader that stays for its data knows no new pods, so a wanted follower asks for their seats."""
+    if not s.leader_known:
+        if hopeless := unreachable_quorum(intent, s.seats):
+            return Decision(ScaleState.NO_QUORUM, hopeless)
+    elif s.auto_join and s.intent_age_s <= FRESH_S and _data_at_stake(s, intent):
+        came = _newcomer(s, intent)
+        if came is not None:
+            return Decision(ScaleState.GROWING, f"node {came} is empty and wanted", Step.ADD, came)
+    return Decision(ScaleState.FOLLOWING, "the leader adds and removes members")
+
+
+def _newcomer(s: Situation, intent: Intent) -> NodeId | None:
+    return next((peer for peer in sorted(s.unjoined) if intent.wants(peer) and not s.has_seat(peer)), None)
 
 
 def _keep_or_let_go(seat: Seat, s: Situation, intent: Intent) -> Decision:

@@ -35,7 +35,8 @@ def describe_difference(groups: list[list[int]]) -> str:
     """What a scan has found. The nodes of each group agree with each other."""
     names = [f"{'nodes' if len(group) > 1 else 'node'} {', '.join(map(str, group))}" for group in groups]
     runbook = "docs/operations/runbooks.md#kvorumreplicasdiffer"
-    return f"the data of {names[0]} differs from that of {' and of '.join(names[1:])}. See {runbook}"
+    also = ", which also differ from each other" if names[2:] else ""
+    return f"the data of {names[0]} differs from that of {' and of '.join(names[1:])}{also}. See {runbook}"
 
 
 def advise_on_damage(pod: Pod | None, node_id: int) -> str:
@@ -54,8 +55,9 @@ def advise_for_place(text: str, pod: Pod | None, node_id: int) -> str:
 def advise_on_fatal_damage(pod: Pod | None, node_id: int) -> str:
     """The same for a node that the damage has ended, or keeps from starting."""
     if pod is None:
-        return f"if the other nodes are a healthy majority, {REBUILD}. See {_DAMAGE_RUNBOOK}"
+        return REBUILD
     name, delete = pod.name_of(node_id), f"kubectl -n {pod.namespace} delete"
     commands = f"{delete} pvc data-{name} --wait=false && {delete} pod {name}"
     condition = "if the other pods are a healthy majority"
-    return f"{condition}, replace its volume with `{commands}`. Otherwise see {_DAMAGE_RUNBOOK}"
+    otherwise = "Otherwise delete nothing, and see docs/operations/recover.md"
+    return f"{condition}, replace its volume with `{commands}`. {otherwise}"

@@ -69,7 +69,7 @@ class Rebuilder:
         self, consensus: Consensus, cluster: Cluster, dependencies: Dependencies, site: Site, *, is_automatic: bool
     ) -> None:
         self._consensus, self._standing = consensus, consensus.standing
-        self._handover = cluster.membership.handover
+        self._membership = cluster.membership
         self._links, self._wall_ms, self._logger = dependencies.links, dependencies.wall_ms, dependencies.logger
         self._site = site
         self._task: asyncio.Task[None] | None = None
@@ -195,6 +195,8 @@ class Rebuilder:
             _refuse(rules.ONLY_VOTER)
         if by_itself and rules.is_too_soon(self._site.last_rebuild_ms, self._wall_ms()):
             _refuse(rules.TOO_SOON)
+        if by_itself and self._membership.differences().disputes:
+            _refuse(rules.UNDECIDED)
         _refuse(rules.flaw_of_files(self._site.findings()))
 
     def _must_go_on(self) -> None:
@@ -236,7 +238,7 @@ class Rebuilder:
 
     async def _make_leader(self, source: NodeId) -> None:
         standing = self._standing
-        await self._handover.hand_over(source, why="manual")
+        await self._membership.handover.hand_over(source, why="manual")
         await self._until(lambda: standing.leader not in (None, standing.node_id))
         if standing.leader in (None, standing.node_id):
             _refuse(rules.NO_HEALTHY_LEADER)

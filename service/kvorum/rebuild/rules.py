@@ -18,9 +18,12 @@ DAY_MS: Final = 24 * 60 * 60 * 1000
 
 REPLACE_VOLUME: Final = "replace the node's volume (docs/operations/rebuild.md#replace-the-volume-instead)"
 NO_HEALTHY_LEADER: Final = (
-    "no healthy leader exists. Start the nodes that are down, and keep every volume. If all nodes have wrong "
-    "checksums, stop the writers and run kvorum export at once "
-    "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
+    "no healthy leader exists. Start the other nodes with their old data, and keep every volume. If all nodes have "
+    "wrong checksums, stop the writers and run kvorum export (docs/operations/damage.md#if-no-healthy-majority-is-left)"
+)
+UNDECIDED: Final = (
+    "the replicas differ, and no majority says which copy is right. Choose the leader, and run kvorum member rebuild "
+    "(docs/operations/runbooks.md#kvorumreplicasdiffer)"
 )
 ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
@@ -51,7 +54,7 @@ def flaw_of_release(node_id: NodeId, release: str) -> str | None:
         return None
     return (
         f"node {node_id} runs {release}, and takes no part in this rebuild. Restart node {node_id} with the new "
-        "release, and repeat the command. On Kubernetes, delete its pod: a rollout does not get past a damaged pod "
+        "release, and repeat the command. On Kubernetes, delete its pod by hand, because the rollout may be waiting "
         "(docs/operations/rebuild.md#during-an-upgrade)"
     )
 

@@ -559,6 +559,8 @@ def _refuse_foreign(path: Path) -> None:
             f"{places.listed(path, foreign)}); "
             "set [database] base_path to an empty directory, or restore its identity file"
         )
+        if LOG in foreign:
+            msg += f". If that file is lost, {REBUILD}"
         raise StartupError(msg)
 
 

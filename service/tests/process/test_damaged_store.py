@@ -162,3 +162,22 @@ async def test_search_for_queues_marks_the_damage_that_it_meets(make_cluster):
 
     await eventually(lambda: is_damaged(cluster.nodes[0]), "the store is marked")
     assert "could not be read" not in cluster.nodes[0].text
+
+
+@pytest.mark.extended
+async def test_export_saves_all_keys_of_nodes_that_are_damaged_in_different_ones(make_cluster, tmp_path):
+    """All three flips lie within one page of the export. `status` gives that advice."""
+    cluster = make_cluster(patient=False)
+    await cluster.serve()
+    await fill(cluster)
+    for node_id, node in enumerate(cluster.nodes):
+        flip_value(cluster.data_directory(node_id), 150 + 200 * node_id)
+        await node.call(get(key_of(150 + 200 * node_id), consistency="local"))
+        await eventually(lambda node=node: is_damaged(node), "the node is marked")
+    assert "run kvorum export" in (await command("status", cluster.nodes[0])).stdout
+
+    url, file = f"kvorum://{','.join(cluster.endpoints)}?timeout=3", tmp_path / "all.jsonl"
+    exported = await asyncio.to_thread(kvorum, "export", str(file), "--url", url)
+
+    assert exported.returncode == 0, exported
+    assert len(file.read_text().splitlines()) > COUNT

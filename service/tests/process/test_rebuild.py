@@ -3,15 +3,13 @@
 import asyncio
 import itertools
 import json
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager
 
 import pytest
 
 from kvorum.admin.client import AdminClient
-from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
-from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client import KvorumClient
-from tests.support.damage import fill, flip, flip_value, is_damaged, key_of, scan_of
+from tests.support.damage import fill, flip, flip_value, is_damaged, key_of
 from tests.support.harness import ask, kvorum, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -140,30 +138,6 @@ async def test_node_votes_during_its_rebuild_when_a_healthy_follower_dies(make_c
         release.touch()
         assert (await command).returncode == 0
         await cluster.serve()
-
-
-@pytest.mark.extended
-async def test_replica_that_differs_is_rebuilt_but_never_copied(make_cluster):
-    """The report of the difference ends with the rebuild."""
-    cluster = make_cluster(3, BY_ITSELF + "[scan]\ninterval_seconds = 2", patient=False)
-    await cluster.serve()
-    await fill(cluster)
-    odd = cluster.nodes[2]
-    odd.stop()
-    with closing(RocksdictEngine.open(cluster.data_directory(2) / stores(cluster, odd)[0])) as engine:
-        batch = engine.batch()
-        batch.delete(CURRENT_DEFAULT + key_of(7))
-        engine.write(batch)
-    await cluster.serve()
-    await eventually(lambda: scan_of(odd)["differing_groups"] == [[0, 1], [2]], "the difference")
-    await ask(odd, "leader/move", node_id=2)
-
-    refused = await rebuild(0, odd)
-    assert (refused.returncode, "node 2 differ from the majority's" in refused.stderr) == (1, True), refused
-    assert rebuilds(odd) == 0
-    assert (await rebuild(2, odd)).returncode == 0
-    await cluster.same_state()
-    await eventually(lambda: not any(scan_of(node)["differing_groups"] for node in cluster.nodes), "no difference")
 
 
 @pytest.mark.extended

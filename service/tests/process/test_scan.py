@@ -74,6 +74,7 @@ async def test_outvoted_replica_steps_aside_until_it_is_rebuilt(make_cluster, tm
     assert (check.returncode, "differs" in check.stdout) == (1, True)
     assert (verify.returncode, verify.stdout.split()[-1], "member rebuild 0" in verify.stderr) == (1, "DIFFERENT", True)
     assert await rows_in_backup([odd]) < await rows_in_backup(cluster.nodes)
+    assert "outvoted" in (await run("snapshot", "save", f"{tmp_path}/nightly/", nodes=[odd])).stderr
     assert "rebuild" not in odd.page()
 
     assert (await run("member", "rebuild", "0")).returncode == 0

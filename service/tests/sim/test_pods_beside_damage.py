@@ -17,7 +17,7 @@ NOTICE_S = 1
 
 
 def play(story, *, replicas=3, leader=1, damaged=(0,), algorithm="raft"):
-    pods = StatefulSet(0, nodes=replicas, replicas=replicas, algorithm=algorithm)
+    pods = StatefulSet(0, nodes=5, replicas=replicas, algorithm=algorithm)
 
     async def staged():
         wanted = await grown(pods)
@@ -76,6 +76,16 @@ def test_one_sound_pod_is_enough():
         await pods.settled([0, 1], within_s=20)
 
     play(story, leader=2)
+
+
+def test_new_ordinals_join_beside_a_damaged_pod():
+    """The ranges share only the damaged pod. The old pods leave once a new one has a sound copy."""
+
+    async def story(pods):
+        pods.scale(3, first=2)
+        await pods.settled([2, 3, 4])
+
+    play(story, damaged=[2])
 
 
 def test_rebuild_lets_the_waiting_pods_leave():

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.cluster.copies import Differences
 from kvorum.consensus.base import frames
 from kvorum.core.damage import Condition
 from kvorum.core.errors import RemoteError
@@ -393,6 +394,21 @@ def test_failed_read_starts_nothing():
         scan(stage.node)
         await asyncio.sleep(1)
         assert (stage.node.damage.condition, stage.node.rebuilder.phase) == (Condition.DAMAGED, Phase.NONE)
+
+    play(story, rebuild_damaged=True)
+
+
+def test_undecided_difference_starts_nothing():
+    """The damaged node may still have what the leader lacks. An operator can choose."""
+
+    async def story(stage):
+        disputes = [[process.node_id] for process in stage.world.alive]
+        stage.node.cluster.membership.differences = lambda: Differences(disputes=disputes)
+        corrupt(stage.node)
+        await stage.until(lambda: stage.node.rebuilder.phase != Phase.NONE, "an attempt")
+        await stage.ends(Phase.REFUSED, "no majority says")
+        await stage.begin()
+        await stage.ends(Phase.DONE)
 
     play(story, rebuild_damaged=True)
 

@@ -42,7 +42,10 @@ _CUT_OFF: Final = (
 )
 
 _DAMAGED: Final = "the data of this node is damaged; save from another node, or name all nodes with --endpoints"
-_OUTVOTED: Final = "a scan has outvoted the data of this node; to save that data, name only this node with --endpoints"
+_OUTVOTED: Final = (
+    "a scan has outvoted the data of this node; save from another node. To save this node's data, name a file, and "
+    "only this node with --endpoints"
+)
 
 _CHANGES: Final = {
     "member-add": Action.ADD,
@@ -263,12 +266,12 @@ class Administration:
 
     async def snapshot(self, *, stale: bool, prefer_sound: bool = False) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""
+        damage, is_peer_better_off = self._standing.damage, self._standing.verdict.defers
+        if is_peer_better_off and damage.is_outvoted and prefer_sound:
+            return Refusal(ErrorCode.UNAVAILABLE, _OUTVOTED)
         if not stale:
-            damage, is_peer_better_off = self._standing.damage, self._standing.verdict.defers
-            if is_peer_better_off and damage.has_bad_file:
+            if is_peer_better_off and damage.has_bad_file and not damage.is_outvoted:
                 return Refusal(ErrorCode.UNAVAILABLE, _DAMAGED)
-            if is_peer_better_off and damage.is_outvoted and prefer_sound:
-                return Refusal(ErrorCode.UNAVAILABLE, _OUTVOTED)
             refusal = await confirm(self._consensus.reads, self._consensus.clock, TIMEOUT_S)
             if refusal is not None:
                 return refusal._replace(code=ErrorCode.UNAVAILABLE, text=_CUT_OFF)

@@ -249,8 +249,8 @@ class Snapshots:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
 
     def _must_not_be_outvoted(self) -> None:
-        """Safety: the snapshot would replace a sound copy, and no checksum would tell."""
-        if self._standing.damage.is_outvoted:
+        """Safety: the snapshot would replace a sound copy. Only force makes such a node the sole voter."""
+        if self._standing.damage.is_outvoted and not self._standing.is_sole_voter:
             msg = (
                 f"a scan has outvoted the data of node {self._standing.node_id}, so that node sends no snapshot. Start "
                 "the nodes that are down (docs/operations/damage.md#a-replica-that-differs)"

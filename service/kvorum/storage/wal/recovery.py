@@ -88,7 +88,7 @@ def corrupt(path: Path, offset: int, reason: str, last_resort: str = "") -> Stor
 
 
 LAST_RESORT: Final = (
-    ". Only if no majority is left to fill it: `kvorum wal repair --drop-last-group`, with the directory of this log, "
+    ". Only if no majority is left: `kvorum wal repair --drop-last-group`, with the directory of this log, "
     "gives up the log from this place on, which may hold a vote or acknowledged writes"
 )
 

@@ -192,10 +192,11 @@ def test_verdict_of_the_scan_outlasts_a_restart_and_stops_no_sweep(node):
 
 
 def test_end_of_a_verdict_ends_no_other_finding(node):
-    """Reports name the file first."""
+    """Reports name the file first, and still ask for the backup."""
     node.damage.take_verdict("state", is_outvoted=True)
     node.damage.report_if_damage(failure(node.table, Fault.CHECKSUM))
-    assert node.damage.status()["damage"]["fault"] == "checksum"
+    report = node.damage.status()["damage"]
+    assert (report["fault"], report["advice"].startswith("save a backup")) == ("checksum", True)
     node.damage.take_verdict("state", is_outvoted=False)
     assert node.later() == Condition.DAMAGED
 

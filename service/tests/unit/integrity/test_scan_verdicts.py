@@ -48,12 +48,13 @@ def outvoted(state):
         (["aab", "cc-"], [2]),
         (["aab", "c-c"], [2]),
         (["aab", "abc"], [2]),
-        (["aab", "abb"], [2]),
+        (["aab", "abb"], [0]),
+        (["aab", "-bb abb"], [2]),
         (["aaabb", "aaaab"], [4]),
     ],
 )
 def test_only_a_majority_that_agrees_outvotes(rounds, expected):
-    """A majority must agree in all pieces. An outvoted replica counts for no majority."""
+    """A majority must agree in all pieces. An outvoted replica joins a majority only in a complete round."""
     state = NEVER
     for text in rounds:
         state = scanned(state, text)
