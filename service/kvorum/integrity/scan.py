@@ -9,9 +9,9 @@ The leader puts an order into its note, and gives the next one when all nodes th
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from datetime import UTC, datetime
+from functools import partial
 from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
@@ -25,15 +25,16 @@ from kvorum.observe.sickness import describe_difference
 from kvorum.statemachine.upkeep.pieces import END
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Callable, Iterable
-    from pathlib import Path
 
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import NodeId
-    from kvorum.integrity.scan_ports import Cluster, Mark
+    from kvorum.integrity.scan_ports import Cluster, Host, Mark
     from kvorum.integrity.scan_reader import Reader
+    from kvorum.integrity.scan_state import Replica
     from kvorum.observe.metrics import Metric
 
 REPEAT_S: Final = 5.0
@@ -54,6 +55,11 @@ class _Dated(NamedTuple):
     at: float
 
 
+def _node_ids(groups: list[list[Replica]]) -> list[list[NodeId]]:
+    """Until a node has been heard, the state may name its old store beside its new one."""
+    return sorted((sorted({replica.node_id for replica in group}) for group in groups), key=len, reverse=True)
+
+
 class Scan:
     """The node calls `look` a few times a second. The pieces don't wait for that: each answer drives the next step."""
 
@@ -62,7 +68,7 @@ class Scan:
         interval_s: float,
         cluster: Cluster,
         reader: Reader,
-        file: Path,
+        host: Host,
         *,
         mark: Mark,
         clock: Callable[[], float],
@@ -73,14 +79,14 @@ class Scan:
         self._cluster = cluster
         self._reader = reader
         reader.on_idle = self._advance
-        self._file = file
+        self._host = host
         self._mark = mark
         self._clock, self._wall_ms = clock, wall_ms
         self._logger = logger
         self.on_difference: Callable[[str], None] = lambda _: None
         """Called on the leader with a sentence, again and again while replicas differ."""
         try:
-            self._state = decode_file(file.read_bytes())
+            self._state = decode_file(host.read_state())
         except (OSError, ValueError):
             self._state = ScanState(Round(0, 0, wall_ms()))
         self._began_at = self._moment_of(self._state.latest)
@@ -103,8 +109,13 @@ class Scan:
         self._advance()
         if self._leads and (groups := self.differing_groups()):
             self.on_difference(describe_difference(groups))
-        if self._state != self._saved and (self._saving is None or self._saving.done()):
-            self._saving = asyncio.get_running_loop().run_in_executor(None, self._save, self._state)
+        self._begin_to_save()
+
+    def link_up(self, peer: NodeId) -> None:
+        """The peer or this node may have been down, and may lead in a moment. A leader must know the differences."""
+        self._sent.pop(peer, None)
+        if self._cluster.members() is not None:
+            self._send()
 
     def note_received(self, peer: NodeId, payload: bytes) -> None:
         """A SCAN frame; raises RemoteError if it holds no note."""
@@ -113,6 +124,9 @@ class Scan:
         except ValueError as error:
             msg = f"scan frame does not parse: {error}"
             raise RemoteError(msg) from error
+        is_news = peer not in self._heard or self._heard[peer].note.state != note.state
+        if is_news and self._state.differences.keys() - note.state.differences.keys():
+            self._sent.pop(peer, None)  # it has missed a note, or has lost its file
         self._heard[peer] = _Dated(note, self._clock())
         self._adopt(self._state.merged(note.state))
         self._advance()
@@ -125,19 +139,19 @@ class Scan:
 
         A later piece can split a group. Once a node's store is replaced, all nodes forget its differences.
         """
-        return [[replica.node_id for replica in group] for group in self._state.groups()]
+        return _node_ids(self._state.groups())
 
     def differences(self) -> Differences:
         """What a change of the members must heed."""
         outvoted = frozenset(replica.node_id for replica in self._state.outvoted)
-        return Differences(outvoted, [[replica.node_id for replica in group] for group in self._state.disputes()])
+        return Differences(outvoted, _node_ids(self._state.disputes()))
 
     async def stop(self) -> None:
         """Save the position, and wait until nothing uses the data directory any more."""
         await self._reader.ended()
         if self._saving is not None:
             await self._saving
-            await asyncio.to_thread(self._save, self._state)
+            await self._host.in_thread(partial(self._save, self._state))
 
     # --- on every node ---
 
@@ -168,11 +182,14 @@ class Scan:
         before, self._state = self.differing_groups(), state
         if (groups := self.differing_groups()) and groups != before:
             self._logger.error(describe_difference(groups), index=state.latest.applied_index)
+            self._begin_to_save()
 
     def _mark_by(self, state: ScanState) -> None:
-        """The mark is synced, and the state is not. So a state that has never known of the verdict ends no mark."""
+        """The mark can outlive the state. A state that has never known the verdict ends it only by a new comparison."""
         own, before = self._reader.replica, self._state
-        if own in state.outvoted or own in before.outvoted or state.complete != before.complete:
+        is_compared = state.complete != before.complete and self._reader.has_walked(state.complete)
+        is_equal = is_compared and not any(own in pair for pair in state.differences)
+        if own in state.outvoted or own in before.outvoted or is_equal:
             self._mark.take_verdict(own.store, is_outvoted=own in state.outvoted)
 
     def _moment_of(self, scan: Round) -> float:
@@ -196,12 +213,15 @@ class Scan:
                 if self._cluster.send(peer, data):
                     self._sent[peer] = _Dated(note, now)
 
+    def _begin_to_save(self) -> None:
+        is_idle = self._saving is None or self._saving.done()
+        if is_idle and self._state != self._saved and self._cluster.members() is not None:
+            self._saving = self._host.in_thread(partial(self._save, self._state))
+
     def _save(self, state: ScanState) -> None:
-        """Not synced: a file that a power cut destroys delays a scan by one interval at most."""
-        draft = self._file.with_suffix(".new")
+        """Only differences are worth a sync. Without them, a lost file delays a scan by one interval at most."""
         with contextlib.suppress(OSError):
-            draft.write_bytes(encode_file(state))
-            draft.replace(self._file)
+            self._host.write_state(encode_file(state), sync=bool(state.differences))
             self._saved = state
 
     # --- on the leader ---

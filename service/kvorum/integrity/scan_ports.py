@@ -2,16 +2,43 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Generator
+    import asyncio
+    from collections.abc import Callable, Collection, Coroutine, Generator
 
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import View
     from kvorum.integrity.scan_state import Replica
     from kvorum.storage.table_spans import TableSpan
+
+T = TypeVar("T")
+
+
+class Host(Protocol):
+    """The process that the scan runs in."""
+
+    def stopwatch(self) -> float:
+        """Seconds, by which a walk measures its work and its pauses."""
+        ...
+
+    def create_task(self, step: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run a step in the background."""
+        ...
+
+    def in_thread(self, call: Callable[[], T]) -> asyncio.Future[T]:
+        """Begin a call that blocks."""
+        ...
+
+    def read_state(self) -> bytes:
+        """The file ``scan``. Raises OSError."""
+        ...
+
+    def write_state(self, data: bytes, *, sync: bool) -> None:
+        """Replace that file. The call blocks, and raises OSError."""
+        ...
 
 
 class Cluster(Protocol):

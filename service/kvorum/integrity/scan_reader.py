@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import contextmanager
 from functools import partial
 from math import inf
@@ -12,15 +11,15 @@ from kvorum.core.errors import KvorumError
 from kvorum.integrity.scan_note import Answer, Order, Step
 from kvorum.integrity.scan_walk import Walk
 from kvorum.statemachine.upkeep.pieces import END
-from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Callable, Coroutine, Iterator
 
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.core.ports import View
-    from kvorum.integrity.scan_ports import Files, Store
+    from kvorum.integrity.scan_ports import Files, Host, Store
     from kvorum.integrity.scan_state import Round
     from kvorum.statemachine.upkeep.pieces import Piece
 
@@ -47,11 +46,19 @@ class Reader:
     """
 
     def __init__(
-        self, interval_s: float, store: Store, files: Files, clock: Callable[[], float], logger: FilteringBoundLogger
+        self,
+        interval_s: float,
+        store: Store,
+        files: Files,
+        host: Host,
+        *,
+        clock: Callable[[], float],
+        logger: FilteringBoundLogger,
     ) -> None:
         self._retry_s = interval_s / RETRY_PARTS
         self._store = store
         self._files = files
+        self._host = host
         self._clock = clock
         self._logger = logger
         self.on_idle: Callable[[], None] = lambda: None
@@ -60,7 +67,7 @@ class Reader:
         self.can_read = False
         self.order: Order | None = None
         self.answer: Answer | None = None
-        self._walk = Walk(files, self._woke)
+        self._walk = Walk(files, host, self._woke)
         self._walk_for: Round | None = None
         self._prepared: Order | None = None
         self._read: tuple[Order, Piece] | None = None
@@ -75,6 +82,10 @@ class Reader:
     def progress(self) -> float | None:
         """The share of the store that lies behind; None unless this node takes part in a scan."""
         return self._walk.share_before(self.order.begin) if self.order and self.can_read else None
+
+    def has_walked(self, scan: Round | None) -> bool:
+        """Whether this process has last read its present store for this round."""
+        return scan is not None and scan == self._walk_for
 
     def look(self, unfinished: Round | None) -> None:
         """Update `replica` and `can_read`."""
@@ -122,7 +133,7 @@ class Reader:
     async def _prepare(self, order: Order) -> Answer:
         self._prepared = self._read = None
         if self._walk_for != order.scan:
-            self._walk, self._walk_for = Walk(self._files, self._woke), order.scan
+            self._walk, self._walk_for = Walk(self._files, self._host, self._woke), order.scan
         await self._walk.prepare(order.begin)
         self._prepared = order
         return Answer()
@@ -162,7 +173,8 @@ class Reader:
         if read_for != order._replace(step=Step.READ, end=b"") or piece.reached < order.end:
             return Answer()
         if order.end == END:
-            self._logger.info("this node has scanned its data", seconds=round(monotonic() - self._walk.began_at, 1))
+            seconds = self._host.stopwatch() - self._walk.began_at
+            self._logger.info("this node has scanned its data", seconds=round(seconds, 1))
         return Answer(self._walk.tails.skip(order.end), piece.hash_before(order.end))
 
     # --- running a step ---
@@ -177,7 +189,7 @@ class Reader:
             self._cancel_wait = None
 
     def _start(self, order: Order, step: Coroutine[Any, Any, Answer]) -> None:
-        self._task = asyncio.get_running_loop().create_task(self._run(order, step))
+        self._task = self._host.create_task(self._run(order, step))
 
     async def _run(self, order: Order, step: Coroutine[Any, Any, Answer]) -> None:
         answer = Answer()

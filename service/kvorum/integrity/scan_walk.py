@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum.statemachine.upkeep.pieces import END, Piece, Tails
-from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
 
     from kvorum.core.ports import View
-    from kvorum.integrity.scan_ports import Files
+    from kvorum.integrity.scan_ports import Files, Host
     from kvorum.storage.table_spans import TableSpan
 
 SLICE_S: Final = 0.0005
@@ -36,11 +36,13 @@ AHEAD_BYTES: Final = 128 * 1024 * 1024
 class Walk:
     """Call `prepare` and `read` in turn. Both call ``on_wake`` after each pause, which may raise to interrupt them."""
 
-    def __init__(self, files: Files, on_wake: Callable[[], None]) -> None:
+    def __init__(self, files: Files, host: Host, on_wake: Callable[[], None]) -> None:
         self._files = files
+        self._host = host
+        self._stopwatch = host.stopwatch
         self._on_wake = on_wake
         self.tails = Tails()
-        self.began_at = self._woke_at = monotonic()
+        self.began_at = self._woke_at = self._stopwatch()
         self._rested_at = self.began_at
         self._has_checked_files = False
         self._tables: list[TableSpan] = []
@@ -64,7 +66,7 @@ class Walk:
         await self._rest()
         if not self._has_checked_files:
             await self._in_thread(self._files.check())
-            self._unread = set(await asyncio.to_thread(self._files.tables))
+            self._unread = set(await self._host.in_thread(self._files.tables))
             self._files.empty_cache()
             self._has_checked_files = True
         if self._must_fetch(begin):
@@ -86,18 +88,18 @@ class Walk:
         return piece
 
     async def _read_slices(self, piece: Piece) -> None:
-        deadline, table_bytes = monotonic() + VIEW_S, self._files.table_bytes()
+        deadline, table_bytes = self._stopwatch() + VIEW_S, self._files.table_bytes()
 
         def view_must_go() -> bool:
             """A view keeps the tables that a compaction replaces, and writes may need their space."""
-            return monotonic() >= deadline or self._files.table_bytes() != table_bytes
+            return self._stopwatch() >= deadline or self._files.table_bytes() != table_bytes
 
         # Sessions need many slices before their first row. As many must follow, or a busy store would stop the scan.
         slices_owed = 0
         while not piece.is_full and piece.reached < self._limit:
             self._count_work()
             await self._rest(unless=view_must_go)
-            piece.read(self._limit, monotonic, self._woke_at + SLICE_S)
+            piece.read(self._limit, self._stopwatch, self._woke_at + SLICE_S)
             slices_owed += 1 if piece.reached == piece.begin else -1
             if slices_owed < 0 and view_must_go():
                 return
@@ -110,7 +112,7 @@ class Walk:
         return begin != self._full_at and begin >= self._halfway
 
     async def _fetch_from(self, begin: bytes) -> None:
-        self._tables = await asyncio.to_thread(self._files.tables)
+        self._tables = await self._host.in_thread(self._files.tables)
         wanted, horizon = _tables_ahead(self._tables, begin, AHEAD_BYTES)
         for table in wanted:
             if table not in self._fetched:
@@ -123,13 +125,13 @@ class Walk:
 
     async def _in_thread(self, steps: Generator[int, None, None]) -> None:
         with closing(steps):
-            while await asyncio.to_thread(next, steps, None) is not None:
+            while await self._host.in_thread(partial(next, steps, None)) is not None:
                 self._count_work()
                 await self._rest()
 
     def _count_work(self) -> None:
         """All time since waking counts as work: the way to a thread and back costs more than a small read."""
-        now = monotonic()
+        now = self._stopwatch()
         owed_s = max(0.0, self._rested_at - self._woke_at) + PAUSE_FACTOR * (now - self._woke_at)
         self._rested_at = now + min(owed_s, PAUSE_S_MAX)
 
@@ -137,13 +139,13 @@ class Walk:
         """Pause for the work so far. A later pause makes up for what ``unless`` cuts off."""
         nap_s = NAP_S
         while nap_s == NAP_S:
-            nap_s = 0 if unless() else min(self._rested_at - monotonic(), NAP_S)
+            nap_s = 0 if unless() else min(self._rested_at - self._stopwatch(), NAP_S)
             await asyncio.sleep(nap_s)
             self._wake()
 
     def _wake(self) -> None:
         self._on_wake()
-        self._woke_at = monotonic()
+        self._woke_at = self._stopwatch()
 
 
 def _tables_ahead(tables: list[TableSpan], begin: bytes, size: float) -> tuple[list[TableSpan], bytes]:

@@ -7,6 +7,7 @@ import structlog
 
 from kvorum.core.cluster import Configuration, Member
 from kvorum.integrity.scan import Scan
+from kvorum.integrity.scan_node import NodeHost
 from kvorum.integrity.scan_reader import Reader
 from kvorum.integrity.scan_state import Replica
 from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
@@ -29,7 +30,7 @@ class View:
 
 
 class Node:
-    """Implements all of `scan_ports`."""
+    """Implements `scan_ports`, apart from the host."""
 
     def __init__(self, cluster, number):
         self.cluster, self.number = cluster, number
@@ -42,10 +43,10 @@ class Node:
 
     def start(self):
         cluster, logger = self.cluster, structlog.wrap_logger(structlog.ReturnLogger(), processors=[])
-        self.reader = Reader(DAY_S, self, self, cluster.clock, logger)
-        file = cluster.folder / str(self.number)
+        host = NodeHost(cluster.folder / str(self.number))
+        self.reader = Reader(DAY_S, self, self, host, clock=cluster.clock, logger=logger)
         self.scan = Scan(
-            DAY_S, self, self.reader, file, mark=self, clock=cluster.clock, wall_ms=cluster.wall_ms, logger=logger
+            DAY_S, self, self.reader, host, mark=self, clock=cluster.clock, wall_ms=cluster.wall_ms, logger=logger
         )
         self.is_up = True
 
