@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim import births, nemesis, sick_nodes
 from kvorum_sim.cache import story as cache_story
+from kvorum_sim.copies import story as copies_story
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
@@ -59,6 +60,7 @@ def main(arguments: list[str]) -> None:
                 *sick_nodes.KINDS,
                 *cache_story.KINDS,
                 *witness_story.KINDS,
+                *copies_story.KINDS,
             )
         ),
         help="instead of the seed's own mix",

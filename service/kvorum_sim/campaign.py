@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim.cache import story as cache_story
+from kvorum_sim.copies import story as copies_story
 from kvorum_sim.cores.world import MACHINES
-from kvorum_sim.probes import FREQUENT, OF_CACHE, OF_WITNESSES, PROBES, missing
+from kvorum_sim.probes import FREQUENT, OF_CACHE, OF_COPIES, OF_WITNESSES, PROBES, missing
 from kvorum_sim.scenario import Verdict, examine, is_seed_of_sick_nodes, totals
 
 if TYPE_CHECKING:
@@ -43,6 +44,8 @@ PROBES_FROM: Final = 1_400
 PROGRESS_S: Final = 10.0
 FAILURES_SHOWN: Final = 10
 
+_PROBES_OF_SUBJECT: Final = {cache_story.ANY: OF_CACHE + OF_WITNESSES, copies_story.ANY: OF_COPIES}
+
 
 def _say(line: str) -> None:
     sys.stdout.write(line + "\n")
@@ -57,10 +60,12 @@ class Campaign:
         wanted: How many histories must count.
         algorithm: The consensus algorithm of all nodes.
         cache: Whether all histories are of the memory cache.
+        copies: Whether all are of `kvorum_sim.copies`.
     """
 
-    def __init__(self, wanted: int, algorithm: str = DEFAULT, *, cache: bool = False) -> None:
-        self.cache = cache
+    def __init__(self, wanted: int, algorithm: str = DEFAULT, *, cache: bool = False, copies: bool = False) -> None:
+        self.subject = cache_story.ANY if cache else copies_story.ANY if copies else ""
+        """The kind that all histories have, if any."""
         self.wanted = wanted
         self.algorithm = algorithm
         self.verdicts: list[Verdict] = []
@@ -120,7 +125,7 @@ class Campaign:
             found.append(f"{histories['inconclusive']} histories were inconclusive")
         if self.counted >= SEEDS:
             of_all_histories = PROBES if self.counted >= PROBES_FROM else FREQUENT + OF_WITNESSES
-            wanted = OF_CACHE + OF_WITNESSES if self.cache else of_all_histories
+            wanted = _PROBES_OF_SUBJECT.get(self.subject, of_all_histories)
             found += [f"never reached: {probe}" for probe in missing(totals(self.verdicts)["probes"], wanted)]
         return found
 
@@ -154,7 +159,7 @@ class Campaign:
         for problem in self.problems():
             _say(f"PROBLEM: {problem}")
         histories, outcomes = sums["histories"], sums["outcomes"]
-        unreached = missing(sums["probes"], OF_CACHE + OF_WITNESSES if self.cache else PROBES)
+        unreached = missing(sums["probes"], _PROBES_OF_SUBJECT.get(self.subject, PROBES))
         if unreached:
             _say("not reached: " + ", ".join(unreached))
         _say(
@@ -194,7 +199,7 @@ def chosen_seeds(first: int) -> Iterator[int]:
 
 def _seeds(first: int, campaign: Campaign, end: float) -> Iterator[int]:
     """New seeds, and some of them a second time, until the run or its time is over."""
-    for seed in count(first) if campaign.cache else chosen_seeds(first):
+    for seed in count(first) if campaign.subject else chosen_seeds(first):
         if time.monotonic() >= end or campaign.is_over:
             return
         yield seed
@@ -213,11 +218,18 @@ def _take_ready(under_way: list[Any], campaign: Campaign) -> list[Any]:
 
 
 def run(
-    seeds: int, minutes: float, first: int, jobs: int, algorithm: str = DEFAULT, *, cache: bool = False
+    seeds: int,
+    minutes: float,
+    first: int,
+    jobs: int,
+    algorithm: str = DEFAULT,
+    *,
+    cache: bool = False,
+    copies: bool = False,
 ) -> Campaign:
     """Play seeds until ``seeds`` histories count or ``minutes`` are over."""
-    campaign = Campaign(seeds, algorithm, cache=cache)
-    kinds = (cache_story.ANY,) if cache else None
+    campaign = Campaign(seeds, algorithm, cache=cache, copies=copies)
+    kinds = (campaign.subject,) if campaign.subject else None
     end = campaign.started + minutes * 60
     said = campaign.started
     context = multiprocessing.get_context("spawn")
@@ -244,10 +256,14 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--algorithm", choices=sorted(MACHINES), default=DEFAULT, help="of all nodes")
-    parser.add_argument("--cache", action="store_true", help="play only histories of the memory cache and of witnesses")
+    only = parser.add_mutually_exclusive_group()
+    only.add_argument("--cache", action="store_true", help="play only histories of the memory cache and of witnesses")
+    only.add_argument("--copies", action="store_true", help="play only histories of differing and damaged copies")
     parser.add_argument("--json", type=Path, help="write the report here")
     taken = parser.parse_args(arguments)
-    campaign = run(taken.seeds, taken.minutes, taken.first, taken.jobs, taken.algorithm, cache=taken.cache)
+    campaign = run(
+        taken.seeds, taken.minutes, taken.first, taken.jobs, taken.algorithm, cache=taken.cache, copies=taken.copies
+    )
     if taken.json is not None:
         taken.json.write_text(json.dumps(campaign.report(taken.first), indent=1) + "\n")
     campaign.print_summary()

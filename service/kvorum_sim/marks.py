@@ -52,7 +52,7 @@ class SimulatedMarks:
             raise OSError(errno.ENOSPC, "the disk was told to be full")
         if store == self.store:
             self._folder.mark = text or None
-            self._folder.was_marked_corrupt |= _names_checksum(text)
+            self._folder.was_marked_corrupt |= _names(text, Fault.CHECKSUM)
 
     async def read_again(self, file: str) -> None:
         """Like the real check of a table, this one does not see a wrong checksum."""
@@ -72,15 +72,20 @@ class SimulatedMarks:
 
 
 def judge_mark(damage: Damage, folder: StoreFolder) -> str | None:
-    """What is wrong with a node's mark or condition, or None."""
+    """What is wrong with a node's mark or condition, or None. `losses` judges the verdicts of the scan."""
     for finding in damage.findings:
-        if (finding.fault, finding.file) not in folder.volume.failures:
+        if finding.fault != Fault.OUTVOTED and (finding.fault, finding.file) not in folder.volume.failures:
             return f"is marked for what never happened: {finding}"
-    if folder.was_marked_corrupt and (damage.condition == Condition.SOUND or not _names_checksum(folder.mark)):
+    if folder.was_marked_corrupt and (damage.condition == Condition.SOUND or not _names(folder.mark, Fault.CHECKSUM)):
         return "has forgotten a wrong checksum, although its store is the same"
     return None
 
 
-def _names_checksum(mark: str | None) -> bool:
+def names_verdict(mark: str | None) -> bool:
+    """Whether a mark says that its store is outvoted."""
+    return _names(mark, Fault.OUTVOTED)
+
+
+def _names(mark: str | None, fault: Fault) -> bool:
     findings = decode_mark(mark) if mark else []
-    return any(finding.fault == Fault.CHECKSUM for finding in findings)
+    return any(finding.fault == fault for finding in findings)

@@ -217,6 +217,22 @@ class MemoryEngine:
         if self.folder.bad_tables and not self.stopped_by:
             self.stopped_by = self.folder.read_table(min(self.folder.bad_tables))
 
+    @property
+    def flushed_batches(self) -> int:
+        """How many of `written_batches` survive any crash."""
+        return self.written_batches - len(self._unflushed)
+
+    def lose(self, key: bytes) -> None:
+        """Drop a row for good, and without any error. Older views keep it."""
+        self.flush()
+        self._map = self._map.copy()
+        for rows in (self._map, self._flushed):
+            rows.apply([(key, None, None)])
+
+    def holds(self, key: bytes) -> bool:
+        """Whether the row exists, even in a bad table."""
+        return key in self._map.values
+
     def _raise_if_stopped(self) -> None:
         if self.stopped_by:
             raise rocksdb_failure(self.stopped_by, self.stopped_by)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.machine import TransferAsked
-from kvorum_sim import damage, members, rebuilds, sicknesses
+from kvorum_sim import damage, members, rebuilds, scans, sicknesses
 from kvorum_sim.impatient import Impatient
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
@@ -374,6 +374,7 @@ KINDS: Final[dict[str, Strike]] = {
     **members.KINDS,
     **damage.KINDS,
     **rebuilds.KINDS,
+    **scans.KINDS,
 }
 
 

@@ -53,6 +53,8 @@ class Disk:
     """The date that the node has recorded."""
     last_switch_ms: int = 0
     """For the judge: when a rebuild has last replaced the store."""
+    scan_file: bytes | None = None
+    is_scan_file_synced: bool = False
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
@@ -71,3 +73,4 @@ class Disk:
         self.engine = MemoryEngine()
         self.installed = None
         self.peer_notes = ()
+        self.scan_file = None

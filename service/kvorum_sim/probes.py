@@ -135,6 +135,22 @@ class Probe(_Frequent, _OfPrograms, _OfCache, _OfWitnesses):
     RECORD_CLEARED: Final = "genesis record of a cluster that never was cleared by an operator"
 
 
+class CopyProbe:
+    """Reached by `kvorum_sim.copies`. Only a campaign of those histories asks for these."""
+
+    LOSS_ON_LEADER: Final = "copies: leader lost a key"
+    OUTVOTED: Final = "copies: node outvoted"
+    UNSOUND_LEADER: Final = "copies: unsound node led nodes that were behind"
+    SPREAD_UNNOTICED: Final = "copies: loss spread before a scan had decided"
+    REFUSED_FOR_DAMAGE: Final = "copies: change refused for the last sound copy"
+    REFUSED_IN_DISPUTE: Final = "copies: change refused in a dispute"
+    BESIDE_RESTARTED: Final = "copies: change beside unsound nodes that had just started"
+    SEAT_KEPT: Final = "copies: last sound volume came back to its seat"
+    ONE_VOTER: Final = "copies: one voter left"
+    LOST_BY_FORCE: Final = "copies: last sound copy given up by force"
+    HEALED: Final = "copies: all nodes served all keys again"
+
+
 def _names(group: type) -> tuple[str, ...]:
     return tuple(getattr(group, name) for name in dir(group) if name.isupper())
 
@@ -144,6 +160,7 @@ FREQUENT: Final = _names(_Frequent)
 OF_PROGRAMS: Final = _names(_OfPrograms)
 OF_CACHE: Final = _names(_OfCache)
 OF_WITNESSES: Final = _names(_OfWitnesses)
+OF_COPIES: Final = _names(CopyProbe)
 
 
 def missing(reached: Mapping[str, int], wanted: tuple[str, ...] = PROBES) -> list[str]:

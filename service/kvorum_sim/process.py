@@ -33,6 +33,7 @@ from kvorum_sim.memory_staging import MemoryStaging
 from kvorum_sim.process_loop import ProcessLoop
 from kvorum_sim.rebuild_judge import JudgedRebuilder
 from kvorum_sim.rebuild_site import SimulatedSite
+from kvorum_sim.scan_site import start_scan
 from kvorum_sim.steps import Step
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum.core.operations import Applied
     from kvorum.core.ports import Greeting, PeerHandler, RecoveredLog
+    from kvorum.integrity.scan import Scan
     from kvorum.statemachine.upkeep.transfer import Import
     from kvorum.thrift.server import ThriftServer
     from kvorum_sim.loop import VirtualLoop
@@ -68,6 +70,9 @@ STOP_GRACE_S: Final = 5.0
 
 HASH_SPACING: Final = 64
 """The states of all nodes are compared at every multiple of this index."""
+
+SCAN_FILE_LOST: Final = 0.3
+"""Share of the power failures that leave the file of the scan empty, unless it is synced."""
 
 
 class Witness(Protocol):
@@ -95,6 +100,10 @@ class Witness(Protocol):
 
     def hashed(self, process: Process, index: Index, digest: str) -> None:
         """The state of a process at an index has this hash."""
+        ...
+
+    def outvoted(self, process: Process) -> None:
+        """A process has begun to count as outvoted."""
         ...
 
     def fate(self, process: Process, peer: NodeId) -> tuple[float, ...]:
@@ -270,10 +279,15 @@ class Bounds:
     earlier: frozenset[NodeId] = frozenset()
     """Nodes whose first process runs an earlier release, without cluster versions; later ones run this release."""
     rebuild_damaged: bool = False
+    scan_interval_s: float = 0.0
+    """0 turns the scan off."""
 
 
 class Process:
     """One process of one node, from start to crash."""
+
+    scan: Scan | None = None
+    _is_outvoted = False
 
     def __init__(
         self,
@@ -339,7 +353,7 @@ class Process:
         self.rebuilder = JudgedRebuilder(self, dependencies, self.site, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)
         _watch_copy(self)
-        self._clients = clients
+        self._clients, self._scan_interval_s = clients, bounds.scan_interval_s
         self.server: ThriftServer | None = None
         """Its Thrift edge, once it listens; None if the clients of this run call the routing directly."""
 
@@ -403,6 +417,8 @@ class Process:
 
     def start(self) -> None:
         """Join the cluster and accept clients."""
+        if self._scan_interval_s:
+            self.scan = start_scan(self, self._scan_interval_s)
         self.cluster.start()
         if self._clients is not None:
             self.server = self._clients.serve(self)
@@ -437,6 +453,8 @@ class Process:
             disk.log.files.kill()
         else:
             disk.log.files.cut_power()
+            if disk.scan_file and not disk.is_scan_file_synced and chance.random() < SCAN_FILE_LOST:
+                disk.scan_file = b""
         # Of what was written but not flushed, nothing, a little or nearly all survives.
         engine = self.staging.engine.crashed(chance.choice((0, chance.randrange(10), chance.randrange(1000))))
         return replace(disk, engine=engine, installed=self.staging.installed)
@@ -470,6 +488,9 @@ class Process:
         self.damage.tick()
         if wrong := judge_mark(self.damage, self.staging.engine.folder):
             self._witness.violated(f"{self!r} {wrong}")
+        was_outvoted, self._is_outvoted = self._is_outvoted, self.damage.is_outvoted
+        if self._is_outvoted and not was_outvoted:
+            self._witness.outvoted(self)
 
     def _hash_later(self) -> None:
         target = (self.executor.applied_index // HASH_SPACING + 1) * HASH_SPACING

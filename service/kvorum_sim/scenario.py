@@ -17,11 +17,13 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, damage, nemesis, rebuilds, sick_nodes
+from kvorum_sim import births, damage, nemesis, rebuilds, scans, sick_nodes
 from kvorum_sim.applications import Applications
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cache.programs import PAUSE_S
 from kvorum_sim.calls import Violation
+from kvorum_sim.copies import story as copies_story
+from kvorum_sim.copies.stage import GAP_S
 from kvorum_sim.leases import HOLDERS, Holders
 from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.members import settle_members
@@ -96,6 +98,8 @@ class Scenario:
         short: bool = False,
     ) -> Scenario:
         """Draw the kinds of fault, three or five nodes, and a speed; ``short``: fewer faults."""
+        if kinds is not None and _has_copies(kinds):
+            return cls._of_copies(seed, kinds, algorithm)
         if edge is not False and _has_cache(seed, kinds):
             return cls._of_cache(seed, kinds, algorithm, short=short)
         return cls._of_store(seed, kinds, algorithm, edge=edge, short=short)
@@ -120,6 +124,7 @@ class Scenario:
             algorithm=algorithm,
             earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed, kinds),
             rebuild_damaged=rebuilds.AUTOMATIC in kinds,
+            scan_interval_s=scans.INTERVAL_S * (scans.SCANS in kinds),
         )
         nodes, faults = chance.choice((3, 3, 3, 5)), chance.randrange(10, 16) / max(1, len(kinds))
         return cls(
@@ -153,6 +158,21 @@ class Scenario:
             cache=True,
         )
 
+    @classmethod
+    def _of_copies(cls, seed: int, kinds: tuple[str, ...], algorithm: str) -> Scenario:
+        """The logs are short, so that nodes soon need a snapshot."""
+        chance = random.Random(f"scenario {seed}")
+        return cls(
+            seed,
+            nodes=chance.choice((3, 3, 5)),
+            kinds=copies_story.drawn_kinds(seed) if copies_story.ANY in kinds else kinds,
+            faults=1,
+            gap_s=GAP_S,
+            pause_s=copies_story.PAUSE_S,
+            bounds=Bounds(retain_entries=5, flush_entries=10, algorithm=algorithm, scan_interval_s=scans.INTERVAL_S),
+            edge=False,
+        )
+
     @property
     def witnesses(self) -> bool:
         """Whether it is a history of `kvorum_sim.witnesses`."""
@@ -167,7 +187,9 @@ class Scenario:
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
 
-_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS, *rebuilds.KINDS})
+_DRAWN: Final = sorted(
+    nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS, *rebuilds.KINDS, *scans.KINDS}
+)
 _COSTING_A_VOTE: Final = frozenset({"churn", "lost disk", "restored disk"})
 
 
@@ -207,8 +229,8 @@ def _with_rebuilds(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
 
 def _earlier(seed: int, kinds: tuple[str, ...]) -> frozenset[int]:
     """Nodes that start with the earlier release: some or all of them, in half of the histories."""
-    if not rebuilds.KINDS.keys().isdisjoint(kinds):
-        return frozenset()  # that release cannot rebuild
+    if not {*rebuilds.KINDS, *scans.KINDS}.isdisjoint(kinds):
+        return frozenset()  # that release can neither rebuild nor scan
     chance = random.Random(f"releases {seed}")
     return frozenset(chance.sample(range(3), chance.choice((0, 0, 0, 1, 2, 3))))
 
@@ -229,6 +251,11 @@ def _has_cache(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """By the seed's number, or for chosen kinds if one of them is a fault of the memory cache or of witnesses."""
     own = (*cache_story.KINDS, *witness_story.KINDS)
     return seed % CACHE_EVERY == 4 if kinds is None else any(kind in own for kind in kinds)
+
+
+def _has_copies(kinds: tuple[str, ...]) -> bool:
+    """No seed has such a history by itself."""
+    return any(kind in copies_story.KINDS for kind in kinds)
 
 
 def _faults_of_programs(seed: int) -> tuple[str, ...]:
@@ -350,6 +377,8 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
+        if _has_copies(scenario.kinds):
+            return world, world.run(copies_story.Story(world, scenario.kinds).play())
         if scenario.witnesses:
             return world, world.run(witness_story.Story(world, scenario.kinds, scenario.faults).play())
         if scenario.cache:

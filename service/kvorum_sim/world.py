@@ -30,10 +30,12 @@ from kvorum_sim.genesis import GenesisRecord
 from kvorum_sim.inspector import Inspector
 from kvorum_sim.linearizability import Kind, Operation, Outcome
 from kvorum_sim.loop import VirtualLoop
+from kvorum_sim.losses import Losses
+from kvorum_sim.marks import names_verdict
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.network import SimulatedNetwork
 from kvorum_sim.node_disk import Copy, Disk
-from kvorum_sim.probes import Probe
+from kvorum_sim.probes import CopyProbe, Probe
 from kvorum_sim.process import Bounds, Process
 
 if TYPE_CHECKING:
@@ -100,6 +102,7 @@ class World:
         self.loop = VirtualLoop(seed)
         self.network = SimulatedNetwork(self.loop, seed=seed)
         self.chance = random.Random(f"world {seed}")
+        self.losses = Losses()
         self.genesis = GenesisRecord(self.chance)
         # Each world has a network of random speed, because some bugs show only on slow or only on fast networks.
         self.network.delay_s_max = self.chance.choice((0.0005, 0.002, 0.01, 0.03))
@@ -203,10 +206,14 @@ class World:
         process = self._processes.get(node_id)
         return self._disks[node_id] if process is None else process.disk
 
-    def folder(self, node_id: NodeId) -> StoreFolder:
-        """The directory of a node's current store."""
+    def engine(self, node_id: NodeId) -> MemoryEngine:
+        """The current store of a node."""
         process = self._processes.get(node_id)
-        return (self._disks[node_id].engine if process is None else process.staging.engine).folder
+        return self._disks[node_id].engine if process is None else process.staging.engine
+
+    def folder(self, node_id: NodeId) -> StoreFolder:
+        """The directory of that store."""
+        return self.engine(node_id).folder
 
     def leader(self) -> Process | None:
         """The leader that serves clients; if several think so, the one with the highest term."""
@@ -314,6 +321,15 @@ class World:
         self._disks[node_id] = Disk(disk.log, MemoryEngine(), incarnation, boots=disk.boots)
         self.loop.trace(f"wipe {node_id}")
         return incarnation
+
+    def exchange_disk(self, node_id: NodeId, other: Disk | None = None) -> Disk:
+        """Give a node that is down another disk, by default an empty one. Returns its former disk, unharmed."""
+        assert node_id not in self._processes, f"node {node_id} runs"
+        former = self._disks[node_id]
+        self._lost.setdefault(node_id, []).append((former.incarnation, former.log.shadow))
+        self._disks[node_id] = replace(other or self._empty_disk(node_id), boots=former.boots)
+        self.loop.trace(f"exchange {node_id}")
+        return former
 
     def restore(self, node_id: NodeId, copy: Copy) -> None:
         """Replace the disk of a node that is down by an older copy."""
@@ -546,8 +562,16 @@ class World:
         self._inspector(process.consensus.standing.cluster_id).sending(process, send)
 
     def hashed(self, process: Process, index: Index, digest: str) -> None:
-        """Check that all nodes have the same state at the same index."""
-        self.inspector.hashed(process, index, digest)
+        """Check that all nodes have the same state at the same index, apart from planted losses."""
+        if not self.losses.affect(process.staging.engine):
+            self.inspector.hashed(process, index, digest)
+
+    def outvoted(self, process: Process) -> None:
+        """Check that the store which bears the verdict really differs."""
+        engine = process.staging.engine
+        self.probes[CopyProbe.OUTVOTED] += 1
+        if names_verdict(engine.folder.mark) and not self.losses.justify_verdict(engine):
+            self.violated(f"{process!r} is outvoted, although its data is sound")
 
     def fate(self, process: Process, peer: NodeId) -> tuple[float, ...]:
         """Decide whether a message is lost, delayed or repeated."""
