@@ -55,11 +55,13 @@ class Copies:
         return self._decides_dispute(voters, remaining) if self.disputes else None
 
     def _decides_dispute(self, voters: Collection[NodeId], remaining: Collection[NodeId]) -> str | None:
-        """The largest group must keep a voter. Groups of one size must keep all, or a removal would make a majority."""
+        """Each largest group must keep a voter, and must not be outvoted by a rival through the change alone."""
         largest = [group for group in self.disputes if len(group) == len(self.disputes[0])]
-        for group in largest:
-            leaving = set(group).intersection(voters).difference(remaining)
-            if leaving and (len(largest) > 1 or set(group).isdisjoint(remaining)):
+        kept = [len(set(group).intersection(remaining)) for group in largest]
+        makes_majority = max(kept) > len(remaining) / 2
+        for group, count in zip(largest, kept, strict=True):
+            is_shrinking = count < len(set(group).intersection(voters))
+            if is_shrinking and (count == 0 or (makes_majority and count < max(kept))):
                 return (
                     f"the replicas differ, and the data of {_nodes(group)} may be the right one. "
                     f"First choose a copy, and rebuild the other nodes ({_LAST_COPY})"

@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from itertools import count, product
+from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cluster.changes import Action, Change, Facts, Outcome, plan, voters_flaw
@@ -86,9 +87,9 @@ class Membership:
         """What this node knows of the members' data."""
         return Copies.of(answering, self._consensus.health.damaged(), self.differences())
 
-    def _confirmed_copies(self, reachable: frozenset[NodeId]) -> Copies:
+    def _confirmed_copies(self, reachable: frozenset[NodeId], since: float = -inf) -> Copies:
         """Only a member that has just said so counts as sound. The first call asks the members."""
-        return self.copies(reachable & self._consensus.health.ask_for_damage())
+        return self.copies(reachable & self._consensus.health.ask_for_damage(since))
 
     # --- asking, on any node ---
 
@@ -255,7 +256,8 @@ class Membership:
                     # Count only nodes heard since the request: others may have died. Live nodes are heard within a
                     # heartbeat.
                     heard = consensus.contacts.reachable(now, now - asked_at)
-                    refused = voters_flaw(machine.configuration, found.following, heard, self._confirmed_copies(heard))
+                    copies = self._confirmed_copies(heard, asked_at)
+                    refused = voters_flaw(machine.configuration, found.following, heard, copies)
                 if refused is None:
                     index = machine.last_index + 1
                     consensus.manager.propose_configuration(found.following)

@@ -86,6 +86,8 @@ class Health:
         self._meter = Meter(self._clock(), HANG_S * self._scale)
         self._judge = Judge()
         self._unanswered_s: dict[NodeId, float] = {}
+        self._answered_question: dict[NodeId, float] = {}
+        """When this node asked the last question that each peer has answered."""
         self._doubt_until = self._ask_at = self._led_at = -inf
         self._transfer_until: float | None = None
         self._has_abdicated_in = 0
@@ -204,6 +206,7 @@ class Health:
                 self._doubt_until = now + DOUBT_S
         elif stamp <= now:
             self._unanswered_s.pop(peer, None)
+            self._answered_question[peer] = stamp
             self.round_trip(peer, now - stamp)
 
     def damaged(self) -> set[NodeId]:
@@ -219,15 +222,17 @@ class Health:
         contacts, now = self._contacts, self._clock()
         return {peer: told for peer in contacts.vitals if (told := contacts.told(peer, now)) is not None}
 
-    def ask_for_damage(self) -> frozenset[NodeId]:
+    def ask_for_damage(self, since: float = -inf) -> frozenset[NodeId]:
         """
         Ask the peers for a while. Returns the members of which `damaged` is certain: their processes have just told.
 
-        A peer that has just started counts for the quorum before it has told of its damage.
+        A peer that has just started counts for the quorum before it has told of its damage. With ``since``, a peer
+        must also have answered a question that was asked after that time.
         """
         now = self._clock()
         self._doubt_until = now + DOUBT_S
-        answered = (peer for peer, (told_at, _) in self._contacts.vitals.items() if now - told_at < CUT_S)
+        have_told = (peer for peer, (told_at, _) in self._contacts.vitals.items() if now - told_at < CUT_S)
+        answered = (peer for peer in have_told if self._answered_question.get(peer, -inf) >= since)
         cannot_tell = (peer for peer, report in self._contacts.reports.items() if not report.tells_vitals)
         return frozenset((self._standing.node_id, *answered, *cannot_tell))
 
@@ -318,6 +323,8 @@ class Health:
         machine = self._standing.machine
         assert machine is not None
         matches, least = machine.matches(), machine.commit_index - self._consensus.settings.outstanding_max
+        if self._standing.is_damaged:
+            least = max(least, machine.base_index)  # this node could not send a snapshot to its heir
         return sorted((peer for peer in self._others() if matches.get(peer, -inf) >= least), key=lambda p: -matches[p])
 
     def heir(self) -> NodeId | None:

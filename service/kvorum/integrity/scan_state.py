@@ -147,7 +147,9 @@ class ScanState:
 
     def _standing_verdicts(self, members: Configuration) -> dict[Replica, int]:
         pairs = [pair for pair in self.differences if not self.outvoted.keys() >= set(pair)]
-        majority = next((group for group in self.groups() if _is_majority(group, members)), [])
+        # Outvoted replicas that agree become a majority if enough sound nodes are removed. That proves nothing.
+        vouched_for = (group for group in self.groups() if not self.outvoted.keys() >= set(group))
+        majority = next((group for group in vouched_for if _is_majority(group, members)), [])
 
         def stands(replica: Replica, number: int) -> bool:
             was_compared_again = self.complete is not None and self.complete.number > number

@@ -29,7 +29,6 @@ def copies(*, answering=VOTERS, damaged=(), outvoted=(), disputes=()):
         (copies(disputes=[[0, 1], [2]]), [0, 1], None),
         (copies(disputes=[[0, 1], [2]]), [2], "the data of nodes 0, 1"),
         (copies(disputes=[[0], [1], [2]]), [0, 1], "the data of node 2"),
-        (copies(disputes=[[0, 3], [1, 2]]), [0, 1], "the data of nodes 1, 2"),
         (copies(disputes=[[0], [3]]), [0, 1], None),
     ],
 )
@@ -37,6 +36,13 @@ def test_a_sound_copy_must_remain(known, remaining, words):
     """A silent voter may be damaged. Without a majority, each largest group may be right. Node 3 does not vote."""
     flaw = known.flaw(VOTERS, remaining)
     assert flaw is None if words is None else words in flaw
+
+
+def test_removal_must_not_decide_a_tie():
+    """Two against two. With a fifth voter, the remaining pair is still no majority."""
+    known = copies(answering=range(5), disputes=[[0, 1], [2, 3]])
+    assert "the data of nodes 2, 3" in known.flaw([0, 1, 2, 3], [0, 1, 2])
+    assert known.flaw([0, 1, 2, 3, 4], [0, 1, 2, 4]) is None
 
 
 @pytest.mark.parametrize("force", [False, True])

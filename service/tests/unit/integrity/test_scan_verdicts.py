@@ -75,6 +75,12 @@ def test_verdict_outlasts_the_majority():
     assert outvoted(scanned(state, "ba")) == [0]
 
 
+def test_outvoted_replicas_do_not_acquit_each_other():
+    """Two sound nodes are removed, so the two outvoted ones are a majority."""
+    state = settled(scanned(NEVER, "bbaaa"), members(1, 1, 1))
+    assert outvoted(scanned(state, "bba")) == [0, 1]
+
+
 def test_last_voter_is_not_outvoted():
     """An operator has forced that. The node must be able to fill new nodes."""
     assert outvoted(settled(scanned(NEVER, "baa"), members(1))) == []
