@@ -43,6 +43,14 @@ PACED_P99: Final = _ceiling(0.87)  # from 0.23
 PACED_CPU: Final = _ceiling(0.84)  # from 0.50
 PACED_WRITTEN: Final = _ceiling(1.28)  # from 0.82
 LIGHT_WRITTEN: Final = _ceiling(1.01)  # from 0.78
+SIZE_RATES: Final = {
+    ("write", 32_000): _floor(1.03),
+    ("write", 256_000): _floor(0.94),
+    ("write", 1_000_000): _floor(0.74),
+    ("read", 32_000): _floor(2.25),
+    ("read", 256_000): _floor(1.48),
+    ("read", 1_000_000): _floor(1.26),
+}
 # steady: as multiples of the compacted store, and of a store with a tenth of the data
 STORE_SIZE: Final = _ceiling(1.53)  # from 1.32
 LARGE_STORE_WRITTEN: Final = _ceiling(4.4)

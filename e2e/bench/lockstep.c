@@ -48,7 +48,7 @@ struct row { const void *key; pid_t pid; int64_t count; char name[200]; };
 static struct {
     int64_t now;
     uint64_t random;
-    bool counting;
+    bool counting, counts_buffers;
     int seats_used, idle; /* idle: seats in a row that had nothing to do */
     struct seat seats[SEATS];
     struct row rows[ROWS];
@@ -76,6 +76,28 @@ static void count_call(const char *name) {
     if (!row->count++) snprintf(row->name, sizeof row->name, "system calls\t%s", name);
 }
 
+/* ---- Buffers that could hold a copy of a large value. A buffer with a mapping of its own consists of fresh pages. ---- */
+
+enum { LARGE_BYTES = 16 * 1024, IS_MAPPED = 2 /* a bit of the size that glibc keeps before each buffer */ };
+
+void *__libc_malloc(size_t), *__libc_calloc(size_t, size_t);
+
+static void count_kilobytes(const char *name, size_t size) {
+    struct row *row = row_of(name);
+    if (!row->count) snprintf(row->name, sizeof row->name, "%s", name);
+    row->count += (int64_t)size / 1000;
+}
+
+static void *count_buffer(size_t *buffer, size_t size) {
+    if (size < LARGE_BYTES || !buffer || !seat || !stage->counting || !stage->counts_buffers) return buffer;
+    count_kilobytes("kB of buffers\tmalloc", size);
+    if (buffer[-1] & IS_MAPPED) count_kilobytes("kB of fresh pages\tmmap", size);
+    return buffer;
+}
+
+void *malloc(size_t size) { return count_buffer(__libc_malloc(size), size); }
+void *calloc(size_t count, size_t size) { return count_buffer(__libc_calloc(count, size), count * size); }
+
 static PyObject *opcodes, *lines;
 
 static int trace(PyObject *unused, PyFrameObject *frame, int event, PyObject *argument) {
@@ -92,7 +114,9 @@ static int trace(PyObject *unused, PyFrameObject *frame, int event, PyObject *ar
     return 0;
 }
 
-/* Python calls the next three functions, with the GIL. */
+/* Python calls the next four functions, with the GIL. */
+
+void lockstep_count_buffers(void) { stage->counts_buffers = true; }
 
 void lockstep_trace_thread(void) {
     opcodes = PyUnicode_InternFromString("f_trace_opcodes");

@@ -120,7 +120,7 @@ def run(harness: Harness) -> None:
     before = {} if options.record else recorded(options.file)
     checkout, parts = _checkout(options.checkout, harness.folder), {}
     has_memory_cache = (checkout / "service" / "kvorum" / "cache").is_dir()
-    for program in ("calls", "site") if has_memory_cache else ("calls",):
+    for program in ("calls", "large", "site") if has_memory_cache else ("calls", "large"):
         parts |= _count(program, harness.folder / program, checkout, options.seed)
     prices = {name: float(f"{sum(counts.values()):.5g}") for name, counts in parts.items()}
     harness.figures |= {"prices": prices, "recorded": before, "parts": parts}

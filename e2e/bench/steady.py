@@ -6,6 +6,11 @@ Stores in lasting use: three nodes of kvorum and three of etcd take turns, with 
   peak   the same, as fast as they go
   queue  --jobs of 4 KB a second pass through a kvorum.Queue; without etcd
 
+Two more scenarios run only if --only names them. In both, eight Python programs overwrite values that don't compress:
+
+  sizes  200 MB of values of each of --sizes, which the programs then read
+  mixed  values from 100 bytes to 4 MB, for three times --windows; without etcd
+
 Every write to kvorum has a request id, as those of Python programs have. Each connection is a client of its own.
 
 In each round, both stores run on a fresh cluster. A ratio is the median of the rounds' ratios, with their range.
@@ -30,7 +35,7 @@ from threading import Event
 from typing import Final
 
 import kvorum
-from bench import operations, sampling
+from bench import operations, sampling, steady_sizes
 from bench.clusters import BenchError, Etcd, Kvorum
 from bench.runner import Harness, Parser, Result, alternate
 from bench.steady_verdicts import Run, judge, summary
@@ -213,7 +218,8 @@ def take_turn(harness: Harness, store: str, scenario: str) -> None:
 def add_options(parser: Parser) -> None:
     """The scenarios, their sizes, and the runs to compare with."""
     add = parser.add_argument
-    add("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS, metavar="SCENARIO", help="default: all")
+    choices = (*SCENARIOS, *steady_sizes.SCENARIOS)
+    add("--only", nargs="+", choices=choices, default=SCENARIOS, metavar="SCENARIO", help="default: the first four")
     parser.number("--rounds", 3, "runs of each store in each scenario")
     parser.number("--retention", 30, "seconds of history, on both stores")
     parser.number("--window", 30.0, "seconds")
@@ -223,6 +229,7 @@ def add_options(parser: Parser) -> None:
     parser.number("--space", 100_000, "paced and peak: number of keys")
     parser.number("--jobs", 120, "queue: jobs a second")
     parser.flag("--operations", "after light, time restarts, the rebuild of a follower and a backup")
+    steady_sizes.add_options(parser)
     parser.etcd()
     parser.flag("--no-kvorum", "etcd alone; with --no-etcd too, only judge the files of --compare")
     text = "results that --json kept: of a store that is left out now, or of light with fewer --gb"
@@ -234,11 +241,14 @@ def run(harness: Harness) -> None:
     options = harness.options
     if (options.windows - 1) * options.window < options.retention:
         raise BenchError("no window begins after the first retention: give more --windows")
-    if options.etcd and "light" in options.only and importlib.util.find_spec("etcd3") is None:
+    if options.etcd and {"light", "sizes"}.intersection(options.only) and importlib.util.find_spec("etcd3") is None:
         raise BenchError(f"etcd needs its client: {sys.executable} -m pip install etcd3 'protobuf<3.21'")
     earlier = [each for path in options.compare for each in harness.earlier(path)["figures"]["runs"]]
     harness.figures["runs"] = []
     for scenario in options.only:
+        if scenario in steady_sizes.SCENARIOS:
+            steady_sizes.SCENARIOS[scenario](harness)
+            continue
         stores = [] if options.no_kvorum else ["kvorum"]
         if options.etcd and scenario != "queue":
             stores.append("etcd")
@@ -248,6 +258,7 @@ def run(harness: Harness) -> None:
 
 def show(result: Result) -> None:
     """Print the figures that are judged."""
-    print(f"\nafter the first retention\n{sampling.HEAD}   peak MiB")
+    if result["figures"]["runs"]:
+        print(f"\nafter the first retention\n{sampling.HEAD}   peak MiB")
     for each in result["figures"]["runs"]:
         print(f"{sampling.line(each['scenario'] + ' ' + each['store'], summary(each))}{each['peak_mib']:11,.0f}")

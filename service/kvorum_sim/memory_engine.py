@@ -24,6 +24,8 @@ if TYPE_CHECKING:
 WRITE_BUFFER_BATCHES: Final = 4096
 """After this many batches the engine flushes by itself, as RocksDB does when its write buffer is full."""
 
+KEYS_BYTES: Final = 1024 * 1024
+
 _FULL: Final = "the engine was told that there is no space"
 
 _Change: TypeAlias = tuple[bytes, bytes | None, bytes | None]
@@ -152,6 +154,18 @@ class MemoryEngine:
     def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """There is no cache here."""
         return self.iterate(begin, end)
+
+    def first_keys(self, begin: bytes, end: bytes, count: int, *, once: bool) -> tuple[list[bytes], bool]:
+        """A real engine ends a slice by its time. Here the bytes of the rows stand for that time."""
+        del once
+        found: list[bytes] = []
+        passed_bytes = 0
+        for key, value in self.iterate(begin, end):
+            if len(found) == count or (passed_bytes >= KEYS_BYTES and len(found) > 1):
+                return found, True
+            found.append(key)
+            passed_bytes += len(key) + len(value)
+        return found, False
 
     def batch(self) -> WriteBatch:
         """An empty batch for `write`."""

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
 import faulthandler
 import gc
 import os
@@ -22,6 +21,7 @@ import structlog
 import uvloop
 
 import kvorum
+from kvorum.app._heap import Heap
 from kvorum.app._signals import LOOK_S, take_signals
 from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
@@ -50,13 +50,6 @@ leave reference cycles after malformed requests, and these hold the bytes that w
 Under writes, the middle generation fills with the log's cached entries. With the default of 10, its collection would
 stop the loop for 10 to 30 ms.
 """
-
-MMAP_BYTES: Final = 64 * 1024
-"""
-Memory of this size on is given back to the system when it is freed. The C library begins with twice as much, but
-raises that as large requests come and go; then each of them can leave a hole that nothing large fits into again.
-"""
-_M_MMAP_THRESHOLD: Final = -3
 
 log = structlog.get_logger("kvorum.app")
 
@@ -120,6 +113,7 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
+    heap = Heap()
     node: Node | None = None
     _watch_signals(stop, lambda: node)
     node = await open_node(settings, partial(die, settings), stop)
@@ -127,6 +121,7 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
         log.info("stopped", node_id=settings.node_id)
         return
     loop.set_exception_handler(partial(_unhandled, node.end))
+    node.consensus.after_tick.append(heap.tick)
     await node.start(pages=None if pages is None else pages(node))
     gc.collect()
     gc.freeze()
@@ -152,8 +147,6 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
         _begin_log(settings)
         faulthandler.enable(2)  # else a crash in C code would leave no word
         sys.setswitchinterval(SWITCH_INTERVAL_S)
-        with contextlib.suppress(AttributeError):  # only glibc has it
-            ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
         uvloop.run(_live(settings, warnings, pages))
     except Exception as error:
         advised = with_advice(error, advise_on_fatal_damage(settings.pod, settings.node_id))

@@ -99,6 +99,15 @@ class EngineFiles(NamedTuple):
 class StorageEngine(View, Protocol):
     """The one storage port. A write is atomic; it is durable only after `flush` (the log replays the rest)."""
 
+    def first_keys(self, begin: bytes, end: bytes, count: int, *, once: bool) -> tuple[list[bytes], bool]:
+        """
+        The first keys with begin <= key < end, without their values, and whether more keys follow.
+
+        There are at most ``count`` keys. Beside large values there may be as few as two, so that the call stays short.
+        With ``once``, as in `iterate_once`, no cache is filled.
+        """
+        ...
+
     def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """As `iterate`, for rows that nobody will read again soon: they do not displace others from a cache."""
         ...

@@ -34,6 +34,7 @@ from kvorum.storage.rocksdb import (
     TABLE_CACHE_SHARD_BITS,
     EngineTuning,
     IteratorView,
+    first_keys,
     meaning,
     misuse,
     must_not_be_stopped,
@@ -227,6 +228,10 @@ class AiorocksdbEngine:
     def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """As `iterate`; these rows go through the cache too."""
         return self.iterate(begin, end)
+
+    def first_keys(self, begin: bytes, end: bytes, count: int, *, once: bool) -> tuple[list[bytes], bool]:  # noqa: ARG002 - the port's name
+        """See `core.ports.StorageEngine.first_keys`. This binding copies the values too, and fills the cache."""
+        return first_keys((key for key, _ in self.iterate(begin, end)), count)
 
     def batch(self) -> WriteBatch:
         """An empty batch. It is the package's own object, which is faster to fill than a wrapper."""

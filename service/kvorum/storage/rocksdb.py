@@ -14,6 +14,7 @@ import sys
 import threading
 from concurrent.futures import Future
 from dataclasses import dataclass
+from itertools import islice
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
@@ -22,6 +23,7 @@ from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.ownership import denied
 from kvorum.storage.pin import explained
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -67,6 +69,10 @@ TABLE_BYTES: Final = 16 * MEBIBYTE
 
 BLOCK_BYTES: Final = 16 * 1024
 """Compactions and sweeps pay for each block, and the index of all blocks is in memory."""
+
+KEYS_MIN: Final = 2
+KEYS_S: Final = 0.001
+"""A slice of keys goes on for so long after its first keys. The seek before those reads a block of each level."""
 
 FLUSHED_FILES_MAX: Final = 8
 """So many are merged into the level below, which rewrites it. In a busy store the compaction of a sweep comes first."""
@@ -156,6 +162,17 @@ class EngineTuning:
 
 COMMAND_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_number=2, block_cache_size_mb=8)
 """Bounds the memory of a command that fills a store from a snapshot."""
+
+
+def first_keys(keys: Iterator[bytes], count: int) -> tuple[list[bytes], bool]:
+    """See `core.ports.StorageEngine.first_keys`. RocksDB reads the block of each key, and tells no size of a value."""
+    found = list(islice(keys, min(count, KEYS_MIN)))
+    deadline = monotonic() + KEYS_S
+    for key in keys:
+        if len(found) == count or monotonic() > deadline:
+            return found, True
+        found.append(key)
+    return found, False
 
 
 def open_files_max() -> int:

@@ -46,6 +46,7 @@ from kvorum.storage.rocksdb import (
     TABLE_CACHE_SHARD_BITS,
     EngineTuning,
     IteratorView,
+    first_keys,
     meaning,
     misuse,
     must_be_healthy,
@@ -249,6 +250,15 @@ class RocksdictEngine:
         cursor.seek(begin)
         return self._walk_up(cursor, bounds)
 
+    def first_keys(self, begin: bytes, end: bytes, count: int, *, once: bool) -> tuple[list[bytes], bool]:
+        """See `core.ports.StorageEngine.first_keys`."""
+        bounds = ReadOptions()
+        bounds.fill_cache(not once)  # type: ignore[call-arg]  # the type stub is wrong
+        bounds.set_iterate_upper_bound(end)
+        cursor = self._database.iter(bounds)
+        cursor.seek(begin)
+        return first_keys(self._keys_up(cursor, bounds), count)
+
     # Safety: the options own the bytes of the upper bound, but rocksdict's iterator does not keep the options alive. If
     # they were freed, a scan could end anywhere. So the generators below hold them (conformance tests).
 
@@ -256,6 +266,14 @@ class RocksdictEngine:
         valid, key, value, advance = cursor.valid, cursor.key, cursor.value, cursor.next
         while valid():
             yield key(), value()
+            advance()
+        must_be_healthy(cursor, self._path)
+        del bounds
+
+    def _keys_up(self, cursor: RdictIter, bounds: ReadOptions) -> Iterator[bytes]:
+        valid, key, advance = cursor.valid, cursor.key, cursor.next
+        while valid():
+            yield key()
             advance()
         must_be_healthy(cursor, self._path)
         del bounds

@@ -160,6 +160,9 @@ def test_engine_iterates_once_as_it_iterates(engine: StorageEngine) -> None:
     put(engine, c="3")
 
     assert list(engine.iterate_once(b"b", b"d")) == [(b"b", b"2"), (b"c", b"3")]
+    for once in (False, True):
+        slices = [engine.first_keys(b"b", end, count, once=once) for end, count in ((b"d", 1), (b"d", 2), (b"b", 2))]
+        assert slices == [([b"b"], True), ([b"b", b"c"], False), ([], False)]
 
 
 def test_engine_iterator_dropped_half_way_is_harmless(engine: StorageEngine) -> None:

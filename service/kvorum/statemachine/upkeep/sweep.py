@@ -60,7 +60,7 @@ SLICE_KEYS: Final = 4
 """Keys looked up in one slice. Beside large values a look-up takes milliseconds, however little it finds."""
 
 BYTES_PER_ROW: Final = 4096
-"""Bytes of a key or value that take as long as another row."""
+"""Bytes of a change record that take as long as another row."""
 
 MANY_ROWS: Final = 32
 BEGINS_BYTES_MAX: Final = 256 * 1024
@@ -251,21 +251,15 @@ class ChangeFollower:
         left_at_least = max(0, left - SLICE_KEYS)
         while left > left_at_least and work < slice_rows:
             prefix = prefixes[left - 1]
-            rows: list[bytes] = []
-            is_done = True
-            work += KEY_ROWS
-            for key, value in engine.iterate(self._begins.get(prefix, prefix), prefix + above):
-                rows.append(key)
-                work += 1 + (len(key) + len(value)) // BYTES_PER_ROW
-                if work > slice_rows + KEY_ROWS and len(rows) > 1:
-                    is_done = False
-                    break
+            begin, count = self._begins.get(prefix, prefix), max(2, slice_rows - work)
+            rows, has_more = engine.first_keys(begin, prefix + above, count, once=False)
+            work += slice_rows if has_more else KEY_ROWS + len(rows)
             for row in rows[:-1]:
                 batch.delete(row)
                 removed += 1
-            if rows and (len(rows) > MANY_ROWS or prefix in self._begins or not is_done):
+            if rows and (len(rows) > MANY_ROWS or prefix in self._begins or has_more):
                 begins[prefix] = rows[-1]
-            if is_done:
+            if not has_more:
                 left -= 1
                 removed += _settle(engine, batch, rows[-1], garbage) if rows else 0
         if removed and not _written(engine, batch):
@@ -438,13 +432,11 @@ def _sweep_slice(
 ) -> _Slice:
     """Stage the rows between two keys, but at most ``slice_rows``; ``kept`` as in `_Slice`."""
     watermark = pack_u64(garbage.low_watermark)
-    removed = examined = work = 0
+    removed = 0
     row_work = 1 + len(garbage.clears) // CLEARS_PER_ROW
-    for key, value in engine.iterate_once(*stretch):
-        if work >= slice_rows:
-            return _Slice(examined, removed, key, kept)
-        examined += 1
-        work += row_work + (len(key) + len(value)) // BYTES_PER_ROW
+    keys, has_more = engine.first_keys(*stretch, max(1, slice_rows // row_work) + 1, once=True)
+    following = keys.pop() if has_more else None
+    for key in keys:
         if kept is not None and kept[:-HISTORY_SUFFIX_BYTES] != key[:-HISTORY_SUFFIX_BYTES]:
             removed += _settle(engine, batch, kept, garbage)
             kept = None
@@ -457,9 +449,10 @@ def _sweep_slice(
             batch.delete(kept)
             removed += 1
         kept = key
-    if kept is not None:
+    if kept is not None and following is None:
         removed += _settle(engine, batch, kept, garbage)
-    return _Slice(examined, removed, None, None)
+        kept = None
+    return _Slice(len(keys), removed, following, kept)
 
 
 def _settle(engine: StorageEngine, batch: WriteBatch, newest: bytes, garbage: _Garbage) -> int:

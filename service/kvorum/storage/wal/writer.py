@@ -37,6 +37,8 @@ Zeros written after a group now and then.
 Overwriting written blocks needs no file system journal commit, which fallocate's unwritten blocks do: measured on ext4
 with three nodes on one disk, the mean of write + fdatasync falls from 360 to 260 us; larger steps hurt the tail.
 """
+SMALL_GROUP_BYTES: Final = 24 * 1024
+"""No zeros follow a larger group. They would spare few journal commits, and the disk would get each byte twice."""
 _ZEROS: Final = memoryview(bytes(ZEROED_BYTES))
 CLOSING_BYTES_MAX: Final = 3 * 33
 """Most bytes that are added to a group until it may end where it does: that many records of a vote."""
@@ -135,7 +137,7 @@ class SegmentWriter:
         frame = encode_frame(end - offset - FRAME_BYTES, segment.salt, self._sequence, parts)
         buffers: list[bytes | memoryview] = [frame, *parts]
         zeroed = self._zeroed
-        if end > zeroed:
+        if end > zeroed and end - offset <= SMALL_GROUP_BYTES:
             zeroed = min(self._allocated, end + ZEROED_BYTES)
             buffers.append(_ZEROS[: zeroed - end])
         self._write_fully(self._descriptor, buffers, offset)

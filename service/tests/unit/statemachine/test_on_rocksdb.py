@@ -7,7 +7,9 @@ import random
 import pytest
 
 from kvorum.core.operations import KeyRange, Mutation, MutationKind
-from kvorum.statemachine.upkeep.sweep import sweep
+from kvorum.statemachine.rows.layout import CHANGES, CURRENT
+from kvorum.statemachine.upkeep.sweep import ChangeFollower, sweep
+from kvorum.storage import rocksdb
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.support.waiting import until
 
@@ -42,6 +44,26 @@ def test_store_on_rocksdb_is_the_store_in_memory(make_store, tmp_path):
     assert memory.hash() == reopened.hash()
     assert memory.executor.last_commit_version == reopened.executor.last_commit_version
     reopened.engine.close()
+
+
+@pytest.mark.parametrize("way", ["walk", "changes"])
+def test_sweep_whose_slices_end_by_time_leaves_the_same_rows(make_store, tmp_path, monkeypatch, way):
+    """Beside large values, each slice has only its first keys."""
+    monkeypatch.setattr(rocksdb, "KEYS_S", -1)
+    stores = make_store(), make_store(RocksdictEngine.open(tmp_path / "store"))
+    log = [
+        make_store.set(b"%d" % (n % 4), b"%d" % n) if n % 7 else make_store.delete(b"%d" % (n % 4)) for n in range(60)
+    ]
+    for store in stores:
+        for write in log:
+            store.group(write)
+        store.raise_watermark(50)
+        engine = store.engine
+        removed = sum(sweep(engine, 50) if way == "walk" else ChangeFollower(engine, 61).sweep(50, 400))
+        assert removed >= 46
+    memory, rocks = (list(store.engine.iterate(CURRENT, CHANGES)) for store in stores)
+    assert memory == rocks
+    stores[1].engine.close()
 
 
 @pytest.mark.slow

@@ -611,3 +611,18 @@ def test_start_on_a_full_disk_drops_only_what_the_store_holds(tmp_path: Path) ->
     assert 1 < again.recovered.base_index <= 20
     assert again.entries()[-1].index == 40
     again.stop()
+
+
+@pytest.mark.parametrize(("payload_bytes", "has_zeros"), [(20_000, True), (30_000, False)])
+def test_segmented_log_writes_zeros_only_after_small_groups(tmp_path: Path, payload_bytes, has_zeros) -> None:
+    """The zeros make the disk take each byte twice."""
+    written = []
+
+    def write(descriptor, buffers, offset):
+        written.append(REAL.write(descriptor, buffers, offset))
+        return written[-1]
+
+    log = LogUnderTest(tmp_path / "log", 4 * 1024 * 1024, replace(REAL, write=write))
+    log.fill(1, 50, payload=b"x" * payload_bytes)
+    log.stop()
+    assert round(sum(written) / (50 * payload_bytes)) == 1 + has_zeros
