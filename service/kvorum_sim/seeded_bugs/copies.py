@@ -72,7 +72,10 @@ BUGS: Final = (
         "leader does not wait for word of damage",
         "A damaged node that has just started counts as sound.",
         "test_damaged_node_that_has_just_started_is_not_sound",
-        edit(f"{_MEMBERSHIP}._confirmed_copies", ("reachable & self._consensus.health.ask_for_damage(since)", "reachable")),
+        edit(
+            f"{_MEMBERSHIP}._confirmed_copies",
+            ("reachable & self._consensus.health.ask_for_damage(since)", "reachable"),
+        ),
     ),
     _bug(
         "changes ignore a dispute",
