@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import errno
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 from kvorum.consensus.base import frames
 from kvorum.integrity.scan_node import assemble_scan
 from kvorum.storage.layout import SCAN
+from kvorum_sim import rebuild_site
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Coroutine, Generator
 
+    from kvorum.core.ids import NodeId
     from kvorum.core.ports import View
     from kvorum.integrity.scan import Scan
     from kvorum.storage.table_spans import TableSpan
-    from kvorum_sim.process import Process
+    from kvorum_sim.process_loop import ProcessLoop
 
 T = TypeVar("T")
 
@@ -28,6 +30,18 @@ THREAD_S: Final = 0.001
 
 ROW_S: Final = (0.000001, 0.000005, 0.00002)
 """What a row costs, by node. So the nodes stop at different keys, as real ones do."""
+
+
+class Process(rebuild_site.Process, Protocol):
+    """What a scan needs of a `process.Process`."""
+
+    node_id: NodeId
+    loop: ProcessLoop
+    site: rebuild_site.SimulatedSite
+
+    def clock(self) -> float:
+        """Monotonic seconds of its machine."""
+        ...
 
 
 def start_scan(process: Process, interval_s: float) -> Scan:
