@@ -103,7 +103,7 @@ class StorageEngine(View, Protocol):
         """
         The first keys with begin <= key < end, without their values, and whether more keys follow.
 
-        There are at most ``count`` keys. Beside large values there may be as few as two, so that the call stays short.
+        There are at most ``count`` keys. With large keys or values there may be only two, so that the call stays short.
         With ``once``, as in `iterate_once`, no cache is filled.
         """
         ...

@@ -74,6 +74,9 @@ KEYS_MIN: Final = 2
 KEYS_S: Final = 0.001
 """A slice of keys goes on for so long after its first keys. The seek before those reads a block of each level."""
 
+KEYS_BYTES: Final = 256 * 1024
+"""A slice of keys also ends at this size, because the caller copies and deletes each key."""
+
 FLUSHED_FILES_MAX: Final = 8
 """So many are merged into the level below, which rewrites it. In a busy store the compaction of a sweep comes first."""
 
@@ -167,11 +170,13 @@ COMMAND_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_n
 def first_keys(keys: Iterator[bytes], count: int) -> tuple[list[bytes], bool]:
     """See `core.ports.StorageEngine.first_keys`. RocksDB reads the block of each key, and tells no size of a value."""
     found = list(islice(keys, min(count, KEYS_MIN)))
+    found_bytes = sum(map(len, found))
     deadline = monotonic() + KEYS_S
     for key in keys:
-        if len(found) == count or monotonic() > deadline:
+        if len(found) == count or found_bytes >= KEYS_BYTES or monotonic() > deadline:
             return found, True
         found.append(key)
+        found_bytes += len(key)
     return found, False
 
 

@@ -66,6 +66,12 @@ def test_sweep_whose_slices_end_by_time_leaves_the_same_rows(make_store, tmp_pat
     stores[1].engine.close()
 
 
+def test_slice_of_long_keys_ends_by_their_size(monkeypatch):
+    monkeypatch.setattr(rocksdb, "KEYS_S", float("inf"))
+    keys = [bytes([n]) * (rocksdb.KEYS_BYTES // 4) for n in range(10)]
+    assert rocksdb.first_keys(iter(keys), 100) == (keys[:4], True)
+
+
 @pytest.mark.slow
 def test_clears_on_rocksdb_are_those_in_memory(make_store, tmp_path):
     """A range is removed and written again in one batch; before the sweep and after it, every version reads alike."""
