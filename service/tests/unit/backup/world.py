@@ -187,7 +187,7 @@ class World:
     @contextmanager
     def open(self, _method, path):
         cluster = self.cluster
-        if path == "/snapshot":
+        if path.partition("?")[0] == "/snapshot":
             yield io.BytesIO(b"".join(cluster.chunks()))
             return
         applied = cluster.applied_index

@@ -187,5 +187,5 @@ def test_damage_travels_as_a_sickness_that_earlier_releases_know():
     """They would drop a frame with an unknown number, and ignore an unknown flag."""
     (frame,), (known,) = (frames.encode_vitals(1.0, told) for told in (DAMAGED, peer("store", ails=True)))
 
-    assert frames.decode_vitals(frame) == (1.0, DAMAGED)
+    assert frames.decode_vitals(frame) == (1.0, DAMAGED._replace(is_damaged=True))
     assert [one ^ other for one, other in zip(frame, known, strict=True) if one != other] == [8]
