@@ -67,6 +67,7 @@ def test_sweep_whose_slices_end_by_time_leaves_the_same_rows(make_store, tmp_pat
 
 
 def test_slice_of_long_keys_ends_by_their_size(monkeypatch):
+    """The sweep copies and deletes each key after the slice's time has been counted."""
     monkeypatch.setattr(rocksdb, "KEYS_S", float("inf"))
     keys = [bytes([n]) * (rocksdb.KEYS_BYTES // 4) for n in range(10)]
     assert rocksdb.first_keys(iter(keys), 100) == (keys[:4], True)
