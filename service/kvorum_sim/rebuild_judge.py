@@ -36,10 +36,10 @@ class JudgedRebuilder(Rebuilder):
         self._is_unasked = by_itself
         await super()._attempt(by_itself=by_itself)
 
-    def _begin(self, *, by_itself: bool) -> None:
+    def _begin(self, *, by_itself: bool, trust_leader: bool = False) -> None:
         if by_itself and not self._process.disk.volume.has_met_wrong_checksum:
             self._process.violated("begins a rebuild by itself without a wrong checksum")
-        super()._begin(by_itself=by_itself)
+        super()._begin(by_itself=by_itself, trust_leader=trust_leader)
 
     def judge_switch(self, switch: Callable[[], None]) -> None:
         """Let the executor take over the new store, and check that store."""

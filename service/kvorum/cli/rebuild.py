@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from time import monotonic, sleep
-from typing import Any, Final
+from typing import Annotated, Any, Final
+
+import typer
 
 from kvorum.admin.client import NO_CLUSTER, AdminClient, AdminError
 from kvorum.cli.declare import command
@@ -23,13 +25,17 @@ _OTHER_WAY: Final = (
 )
 _GOES_ON: Final = "the rebuild may go on: kvorum status shows it"
 
+_TrustLeader = Annotated[
+    bool, typer.Option("--trust-leader", help="Copy the leader's data even if the replicas differ without a majority.")
+]
+
 
 @command("member rebuild", cluster(timeout_option(120.0, "Seconds to wait while the rebuild makes no progress.")))
-def rebuild_member(target: Target, node_id: NodeId) -> None:
+def rebuild_member(target: Target, node_id: NodeId, *, trust_leader: _TrustLeader = False) -> None:
     """Replace a node's store by a copy of the leader's. The node keeps running, and keeps its log and its vote."""
     client = target.admin(2 * ANSWER_MARGIN_S)
     try:
-        report = _follow(client, _begin(client, node_id), target.timeout)
+        report = _follow(client, _begin(client, node_id, trust_leader=trust_leader), target.timeout)
     except KeyboardInterrupt:
         fail(f"interrupted; {_GOES_ON}", ExitCode.INTERRUPTED)
     if report["phase"] == Phase.NONE:
@@ -41,9 +47,10 @@ def rebuild_member(target: Target, node_id: NodeId) -> None:
     target.print(f"node {node_id} has a new store, and is ready\nnext: check all nodes with kvorum verify", report)
 
 
-def _begin(client: AdminClient, node_id: int) -> dict[str, Any]:
+def _begin(client: AdminClient, node_id: int, *, trust_leader: bool) -> dict[str, Any]:
+    options = {"trust_leader": True} if trust_leader else {}  # 0.11.0 refuses this field
     try:
-        return client.post("/admin/members/rebuild", {"node_id": node_id})
+        return client.post("/admin/members/rebuild", {"node_id": node_id, **options})
     except AdminError as problem:
         is_unavailable = problem.code == "UNAVAILABLE"
         end(AdminError(f"{problem}. {_OTHER_WAY}") if is_unavailable else problem, change=True)

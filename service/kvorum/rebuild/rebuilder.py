@@ -14,7 +14,7 @@ from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.errors import ErrorCode, KvorumError, Refusal, RemoteError
 from kvorum.observe.metrics import Metric, gauge
 from kvorum.rebuild import rules
-from kvorum.rebuild.report import BEGIN_REQUEST, REPORT_REQUEST, Phase, Report
+from kvorum.rebuild.report import BEGIN_REQUEST, REPORT_REQUEST, TRUSTING_REQUEST, Phase, Report
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Sequence
@@ -75,20 +75,22 @@ class Rebuilder:
         self._task: asyncio.Task[None] | None = None
         self._phase: str = Phase.NONE
         self._reason = ""
+        self._trusts_leader = False
         self._received_before = 0
         self._checks_total = 0
         self._totals = {Phase.DONE: 0, Phase.FAILED: 0}
         self._retry_s, self._retry_at = RETRY_S, -inf
-        for request in (BEGIN_REQUEST, REPORT_REQUEST):
+        for request in (BEGIN_REQUEST, TRUSTING_REQUEST, REPORT_REQUEST):
             cluster.peers.streams[request] = partial(self._serve, request)
         if is_automatic:
             consensus.after_tick.append(self._begin_if_due)
 
     # --- requests ---
 
-    async def ask(self, node_id: NodeId, *, begin: bool) -> Report | Refusal:
+    async def ask(self, node_id: NodeId, *, begin: bool, trust_leader: bool = False) -> Report | Refusal:
         """The report of any member. With ``begin``, that member first begins a rebuild."""
-        request = BEGIN_REQUEST if begin else REPORT_REQUEST
+        beginning = TRUSTING_REQUEST if trust_leader else BEGIN_REQUEST
+        request = beginning if begin else REPORT_REQUEST
         if self._standing.members.member(node_id) is None:
             return Refusal(ErrorCode.INVALID_ARGUMENT, f"node {node_id} is no member of this cluster")
         if node_id == self._standing.node_id:
@@ -110,8 +112,8 @@ class Rebuilder:
         yield self._answer(request).encode()
 
     def _answer(self, request: bytes) -> Report:
-        if request == BEGIN_REQUEST:
-            self._begin(by_itself=False)
+        if request != REPORT_REQUEST:
+            self._begin(by_itself=False, trust_leader=request == TRUSTING_REQUEST)
         return self.report()
 
     def report(self) -> Report:
@@ -145,9 +147,10 @@ class Rebuilder:
         if is_due and rules.calls_for_rebuild(self._site.findings()):
             self._begin(by_itself=True)
 
-    def _begin(self, *, by_itself: bool) -> None:
+    def _begin(self, *, by_itself: bool, trust_leader: bool = False) -> None:
         if self._phase not in Phase.RUNNING and not self._standing.stops_soon:
             self._phase, self._reason = Phase.CHECKING, ""
+            self._trusts_leader = trust_leader
             self._standing.rebuilds = True
             self._received_before = self._consensus.snapshots.received_bytes_total
             self._task = self._consensus.create_task(self._attempt(by_itself=by_itself))
@@ -195,7 +198,7 @@ class Rebuilder:
             _refuse(rules.ONLY_VOTER)
         if by_itself and rules.is_too_soon(self._site.last_rebuild_ms, self._wall_ms()):
             _refuse(rules.TOO_SOON)
-        if by_itself and self._membership.differences().disputes:
+        if self._membership.differences().disputes and not self._trusts_leader:
             _refuse(rules.UNDECIDED)
         _refuse(rules.flaw_of_files(self._site.findings()))
 

@@ -12,6 +12,9 @@ REPORT_REQUEST: Final = b'{"stream": "rebuild-report"}'
 BEGIN_REQUEST: Final = b'{"stream": "rebuild"}'
 """Requests for a stream of one item, a `Report`. The second one first begins a rebuild, unless one is under way."""
 
+TRUSTING_REQUEST: Final = b'{"stream": "rebuild trusting the leader"}'
+"""As `BEGIN_REQUEST`, but also if the replicas differ and no majority agrees."""
+
 
 class Phase:
     """Where the last attempt of a process stands."""

@@ -23,7 +23,7 @@ NO_HEALTHY_LEADER: Final = (
 )
 UNDECIDED: Final = (
     "the replicas differ, and no majority says which copy is right. Choose the leader, and run kvorum member rebuild "
-    "(docs/operations/runbooks.md#kvorumreplicasdiffer)"
+    "with --trust-leader (docs/operations/runbooks.md#kvorumreplicasdiffer)"
 )
 ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "

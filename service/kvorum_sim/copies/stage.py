@@ -176,5 +176,5 @@ class Stage:
         """Ask a node to rebuild its store, and wait until that has ended in any way."""
         if (process := self.world.process(node_id)) is None:
             return
-        await asyncio.wait([process.loop.create_task(process.rebuilder.ask(node_id, begin=True))])
+        await asyncio.wait([process.loop.create_task(process.rebuilder.ask(node_id, begin=True, trust_leader=True))])
         await self.wait(lambda: not process.alive or process.rebuilder.phase not in Phase.RUNNING, SETTLED_S)

@@ -28,8 +28,8 @@ kvorum.cli.main()
 """
 
 
-async def rebuild(number, asked):
-    return await asyncio.to_thread(kvorum, "member", "rebuild", str(number), "--endpoints", asked.endpoint)
+async def rebuild(number, asked, *options):
+    return await asyncio.to_thread(kvorum, "member", "rebuild", str(number), "--endpoints", asked.endpoint, *options)
 
 
 async def damage(cluster, node):
@@ -179,3 +179,12 @@ async def test_reclaim_waits_for_a_rebuild(make_cluster, tmp_path):
 
     AdminClient([node.http_endpoint], 60).post_long("/admin/reclaim", {"timeout_s": 60}, release_when_named)
     assert (release.exists(), len(stores(cluster, node))) == (True, 1)
+
+
+async def test_option_to_trust_the_leader_reaches_another_node(make_cluster):
+    """The request between the nodes differs from that of a plain rebuild."""
+    cluster = make_cluster()
+    await cluster.serve()
+    node, asked = await cluster.followers()
+    done = await rebuild(cluster.nodes.index(node), asked, "--trust-leader")
+    assert (done.returncode, rebuilds(node)) == (0, 1), done

@@ -408,6 +408,8 @@ def test_undecided_difference_starts_nothing():
         await stage.until(lambda: stage.node.rebuilder.phase != Phase.NONE, "an attempt")
         await stage.ends(Phase.REFUSED, "no majority says")
         await stage.begin()
+        await stage.ends(Phase.REFUSED, "--trust-leader")
+        await stage.node.rebuilder.ask(stage.node.node_id, begin=True, trust_leader=True)
         await stage.ends(Phase.DONE)
 
     play(story, rebuild_damaged=True)

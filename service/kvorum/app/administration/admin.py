@@ -201,9 +201,11 @@ class Administration:
 
     async def _rebuild(self, arguments: Mapping[str, Any], *, begin: bool) -> dict[str, Any] | Refusal:
         assert self._rebuilder is not None
-        if arguments.keys() - {"timeout_s"} != {"node_id"} or type(arguments["node_id"]) is not int:
+        if arguments.keys() - {"timeout_s", "trust_leader"} != {"node_id"} or type(arguments["node_id"]) is not int:
             return Refusal(ErrorCode.INVALID_ARGUMENT, "name the member by its number in node_id, and nothing else")
-        answer = await self._rebuilder.ask(arguments["node_id"], begin=begin)
+        if not isinstance(trust_leader := arguments.get("trust_leader", False), bool):
+            return Refusal(ErrorCode.INVALID_ARGUMENT, "trust_leader is true or false")
+        answer = await self._rebuilder.ask(arguments["node_id"], begin=begin, trust_leader=trust_leader)
         if isinstance(answer, Refusal):
             return answer
         return {name: getattr(answer, name) for name in _REBUILD_FIELDS}
