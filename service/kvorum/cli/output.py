@@ -44,9 +44,14 @@ def usage_error(message: str) -> NoReturn:
     fail(message, ExitCode.USAGE)
 
 
+def is_watched() -> bool:
+    """Whether stderr is a terminal. Cron mails whatever a command writes there."""
+    return sys.stderr is not None and sys.stderr.isatty()
+
+
 def say_waiting(reason: str) -> None:
     """Tell a user at a terminal what the command waits for. Scripts get the same text in the error, if it fails."""
-    if sys.stderr.isatty():
+    if is_watched():
         print(f"kvorum: waiting: {reason}", file=sys.stderr)
 
 

@@ -13,7 +13,7 @@ from kvorum.cli._soundness import damage_lines, has_bad_file
 from kvorum.cli.declare import command
 from kvorum.cli.hash_request import PAGE_TIMEOUT_S, HashRequest, NoHashError
 from kvorum.cli.nodes import Asked
-from kvorum.cli.output import console, note, print_json
+from kvorum.cli.output import console, is_watched, note, print_json
 from kvorum.cli.progress import progress
 from kvorum.cli.status import two_leaders
 from kvorum.cli.status_pages import must_be_one_cluster, visit
@@ -165,7 +165,7 @@ async def verify(target: Target) -> int:
         raise KvorumError(problem)
     warn_of_former_members(nodes)
     # `2>&1` and `kubectl exec -t` would mix the progress into the JSON.
-    verdict = await compare(nodes, shows_progress=not target.json)
+    verdict = await compare(nodes, shows_progress=is_watched() and not target.json)
     if target.json:
         print_json(
             {

@@ -12,7 +12,7 @@ from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.members import ANSWER_MARGIN_S
-from kvorum.cli.output import console, fail, note, print_json, usage_error
+from kvorum.cli.output import console, fail, is_watched, note, print_json, usage_error
 from kvorum.cli.target import OUTPUT, Target, cluster, target_from, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.storage.layout import LOG
@@ -136,12 +136,12 @@ def _ask_each(target: Target, path: str, field: str, text: str, **arguments: obj
 
 
 def _announcer(http: str) -> Callable[[dict[str, Any]], None]:
-    """Takes a node's reports, and says each thing once that the node waits for."""
+    """Takes a node's reports, and tells a user at a terminal each thing once that the node waits for."""
     said: set[str] = set()
 
     def announce(progress: dict[str, Any]) -> None:
         obstacle = progress.get("waits_for")
-        if obstacle and obstacle not in said:
+        if obstacle and obstacle not in said and is_watched():
             said.add(obstacle)
             note(f"{http} waits for {obstacle}")
 

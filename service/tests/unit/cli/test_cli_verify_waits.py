@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from itertools import count
 
 import pytest
 
 from kvorum.cli import hash_request, progress, verify
-from kvorum.cli.nodes import Node
+from kvorum.cli.commands import app
+from kvorum.cli.nodes import Asked, Node
 from kvorum.cli.verify import compare
 from kvorum.observe import long_answers
 from kvorum.observe.http import ObserveServer
@@ -41,9 +43,11 @@ class SlowHash:
             self.ended.set()
         return index, "abc"
 
+    def as_found(self):
+        return Node("a:1", 0, (f"127.0.0.1:{self.server.port}",), KvorumError(""))
+
     def verify(self, **options):
-        node = Node("a:1", 0, (f"127.0.0.1:{self.server.port}",), KvorumError(""))
-        return asyncio.create_task(compare([node], **options))
+        return asyncio.create_task(compare([self.as_found()], **options))
 
 
 @pytest.fixture
@@ -109,3 +113,27 @@ async def test_interrupted_verify_ends_the_hash(node, monkeypatch) -> None:
     verifying.cancel()
     await asyncio.wait([verifying])
     await node.ended.wait()
+
+
+@pytest.mark.parametrize("is_terminal", [True, False], ids=["terminal", "cron"])
+async def test_good_verify_writes_to_stderr_only_at_a_terminal(node, monkeypatch, capsys, is_terminal) -> None:
+    """Cron mails whatever stands there."""
+
+    async def find_nodes(_):
+        return [node.as_found()]
+
+    def run():
+        with pytest.raises(SystemExit, match=r"^0$"):
+            app(["verify"], standalone_mode=False)
+
+    monkeypatch.setattr(Asked, "find_nodes", find_nodes)
+    monkeypatch.setattr(progress, "LINE_S", 0)
+    monkeypatch.setattr(verify, "DRAW_S", 0)
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    verifying = asyncio.create_task(asyncio.to_thread(run))
+    while node.now < 3 * hash_request.STALL_S and not verifying.done():
+        await asyncio.wait([verifying], timeout=0.005)
+    node.may_end.set()
+    await verifying
+    said = capsys.readouterr()
+    assert ("equal" in said.out, bool(said.err)) == (True, is_terminal)
