@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from itertools import product
 from typing import TYPE_CHECKING
 
 import pytest
 
+from kvorum.app.administration.admin import Administration
 from kvorum.cluster.changes import Action, Change
 from kvorum.consensus.base.frames import MACHINE, Position
 from kvorum.raft.messages import AppendRequest
@@ -261,6 +263,29 @@ def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
             assert now is not None
             assert (answer.result().ok, answer.result().text) == (True, f"node {now.node_id} leads")
             assert (now.node_id != leader.node_id, world.elections) == (True, elections + 1)
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_target_leads_already_only_if_it_led_before_the_request(seed: int) -> None:
+    """Each node is asked for each target, under each leader."""
+    world = World(seed)
+
+    async def move(asked: NodeId, target: NodeId) -> str:
+        process = world.process(asked)
+        assert process is not None
+        administration = Administration(process.cluster, process.consensus, None)
+        answer = process.loop.create_task(administration.perform("leader-move", {"node_id": target}))
+        await world.until(answer.done, within_s=LONG_S, what="an answer")
+        await asyncio.sleep(1)
+        return answer.result()["text"]
+
+    async def story() -> None:
+        await settled(world)
+        for leader, asked, target in product(world.node_ids, repeat=3):
+            await move(leader, leader)
+            assert await move(asked, target) == f"node {target} leads" + " already" * (target == leader)
 
     world.run(story())
 

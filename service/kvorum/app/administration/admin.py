@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -225,8 +226,14 @@ class Administration:
                 "StatefulSet down, or force it to have the pod join anew with an empty data directory"
             )
             return Refusal(ErrorCode.CONFLICT, text)
+        led_before = self._standing.leader
         outcome = await self._cluster.change(change, timeout_s)
-        return _described(change, outcome) if outcome.ok else self._refusal_of(outcome)
+        if not outcome.ok:
+            return self._refusal_of(outcome)
+        if change.action == Action.TRANSFER and change.node_id not in (None, led_before):
+            # A follower repeats its request to each new leader, so the answer may be the target's "leads already".
+            outcome = replace(outcome, text=f"node {change.node_id} leads")
+        return _described(change, outcome)
 
     def _refusal_of(self, outcome: Outcome) -> Refusal:
         if self._standing.alone:

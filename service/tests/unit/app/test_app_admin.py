@@ -25,6 +25,7 @@ class Consensus:
         self.alone = self.removed = self.stopping = False
         self.machine: object | None = object()
         self.members = MEMBERS
+        self.leader = 0
         self.standing = self
 
     async def change(self, change: Change, timeout_s: float) -> Outcome:
