@@ -27,7 +27,7 @@ ELECTIONS = {
 
 
 def consensus_metrics(consensus: Consensus) -> Iterable[Metric]:
-    """Role, term, indexes, elections, members, proposals, reads, apply, snapshots and peers of one node."""
+    """Role, term, indexes, elections, members, proposals, reads, apply, snapshots, expiry and peers of one node."""
     report = consensus.status.report()
     figures = consensus.standing.machine.statistics() if consensus.standing.machine is not None else {}
     yield from _leadership(consensus, report, figures)
@@ -38,6 +38,7 @@ def consensus_metrics(consensus: Consensus) -> Iterable[Metric]:
     yield from _proposals(consensus)
     yield from _applying(consensus)
     yield from _snapshots(consensus)
+    yield _expiry_lag(consensus)
 
 
 def _leadership(consensus: Consensus, report: NodeReport, figures: Mapping[str, object]) -> Iterable[Metric]:
@@ -260,6 +261,14 @@ def _applying(consensus: Consensus) -> Iterable[Metric]:
         "Delay of a timer that is due every 20 ms. A node with long delays also sends its heartbeats late.",
         consensus.ticker.lag,
     )
+
+
+def _expiry_lag(consensus: Consensus) -> Metric:
+    text = (
+        "On the leader: how long ago the oldest TTL ended whose key is still to be deleted. 0 if no key is due, and on"
+        " the other nodes. Leases don't count."
+    )
+    return gauge("kvorum_keys_expiry_lag_seconds", text, consensus.timekeeper.lag_s())
 
 
 def _snapshots(consensus: Consensus) -> Iterable[Metric]:

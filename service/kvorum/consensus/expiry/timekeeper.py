@@ -9,10 +9,11 @@ knew.
 
 from __future__ import annotations
 
-from math import inf
+from math import inf, nan
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.expiry.key_clock import KeyClock
+from kvorum.consensus.expiry.lag import lag_ms
 from kvorum.consensus.expiry.lease_times import LeaseTimes
 from kvorum.consensus.expiry.wall_clocks import AGREE_MS
 from kvorum.core.cluster_version import DOWNTIME
@@ -249,6 +250,17 @@ class Timekeeper:
             if not self._standing.damage.report_if_damage(error):
                 raise
             return True
+
+    def lag_s(self) -> float:
+        """How long the oldest deadline has been due: 0 unless this node leads, and NaN if the deadlines are damaged."""
+        if not self._standing.may_serve:
+            return 0.0
+        try:
+            return lag_ms(self._state, self._keys.now_ms()) / 1000
+        except Exception as error:
+            if not self._standing.damage.report_if_damage(error):
+                raise
+            return nan
 
     @property
     def hides_keys(self) -> bool:

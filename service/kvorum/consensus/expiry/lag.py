@@ -1,0 +1,21 @@
+"""How far the deletion of keys is behind their deadlines (docs/design.md#expiry)."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from kvorum.statemachine.expiry.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END
+
+if TYPE_CHECKING:
+    from kvorum.statemachine.executor import KvStoreExecutor
+
+_DEADLINE: Final = slice(len(DEADLINE_PREFIX), len(DEADLINE_PREFIX) + 8)
+"""Where a row of a deadline has that deadline in its key."""
+
+
+def lag_ms(state: KvStoreExecutor, clock_ms: int) -> int:
+    """How long the oldest deadline has been due at a time of the cluster's clock; it reads only that deadline's row."""
+    if not state.keys_due(clock_ms):
+        return 0
+    oldest, _ = next(iter(state.view().iterate(state.lifetimes.looked_to, DEADLINE_PREFIX_END)))
+    return clock_ms - int.from_bytes(oldest[_DEADLINE], "big")
