@@ -1,6 +1,7 @@
 # Alerts on a kvorum cluster, as a plain Prometheus rule file: load it as it is, or let the chart make a PrometheusRule.
 # A cluster is identified by (namespace, job), a node by its pod. Every alert has a test in tests/alerts_test.yaml, a
 # section in docs/operations/runbooks.md, and uses only metrics of docs/operations/metrics.md.
+# A replaced pod has two series for a while, one for each address, so a rule that joins or counts nodes allows for that.
 groups:
   - name: kvorum-cluster
     rules:
@@ -17,7 +18,7 @@ groups:
       # Fewer nodes than a majority answer, or none answers, or Prometheus has no targets any more.
       - alert: KvorumInsufficientMembers
         expr: >-
-          sum by (namespace, job) (up) < on (namespace, job)
+          sum by (namespace, job) (max by (namespace, job, pod) (up{pod!=""}) or up{pod=""}) < on (namespace, job)
           (max by (namespace, job) (kvorum_raft_quorum_size and kvorum_raft_has_leader == 1)
           or max by (namespace, job) (kvorum_raft_quorum_size))
           or (sum by (namespace, job) (up) == 0 and on (namespace, job) last_over_time(kvorum_build_info[1h]))
@@ -35,7 +36,7 @@ groups:
         expr: >-
           (max by (namespace, job) (sum without (type) (kvorum_raft_members) and kvorum_raft_has_leader == 1)
           or max by (namespace, job) (sum without (type) (kvorum_raft_members)))
-          - on (namespace, job) sum by (namespace, job) (up) > 0
+          - on (namespace, job) sum by (namespace, job) (max by (namespace, job, pod) (up{pod!=""}) or up{pod=""}) > 0
         for: 5m
         labels:
           severity: warning
@@ -48,9 +49,9 @@ groups:
       - alert: KvorumNoFaultTolerance
         expr: >-
           max by (namespace, job) (
-          (kvorum_raft_voters_reachable <= on (namespace, job, pod) kvorum_raft_quorum_size)
-          and on (namespace, job, pod) kvorum_raft_is_leader == 1
-          and on (namespace, job, pod) kvorum_raft_members{type="voter"} > 1)
+          kvorum_raft_voters_reachable <= kvorum_raft_quorum_size
+          and kvorum_raft_is_leader == 1
+          and ignoring (type) kvorum_raft_members{type="voter"} > 1)
         for: 10m
         labels:
           severity: warning
