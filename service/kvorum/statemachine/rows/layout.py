@@ -1,5 +1,5 @@
 """
-The rows of the store, byte by byte; docs/formats/store.md is the same in prose.
+Packs and unpacks the rows of keys, changes, families and sessions. docs/formats/store.md lists every row, byte by byte.
 
 Writes are blind (DESIGN.md): a write puts its value into `current` and into `history` and reads nothing. Five
 key spaces, told apart by the first byte::
@@ -14,11 +14,21 @@ key spaces, told apart by the first byte::
                   00 "sessions-max"                           -> most sessions, u32
                   00 "cluster-version"                        -> in format 3 only: cluster version u32
                   00 00 "origin"                              -> if restored: id of the cluster that began the data
+                  00 00 "restored"                            -> if restored: its backup, see `backup.lineage`
     01  current   01 family id u32, key                       -> flag u8, version u56, value if the flag is INLINE
     02  history   02 family id u32, key length u32, key,
                      version u64, kind u8                     -> value (empty for a delete)
     03  changes   03 version u64, part u32                    -> records of one applied group, see `change_record`
     04  local     04 "garbage", 04 "sweep"                    -> progress of `garbage` and `sweep` on this node
+
+The other rows of `meta` belong to these modules:
+
+- `expiry.expiry`: "clock", "clock-at", "deadline", "expires", "lease", "lease-long", "lease-of", "lease-owner",
+  "lease-time" and "leased"
+- `reads.clears`: "clear"
+- `rows.access`: "access"
+- `rows.ages`: "ages"
+- `rows.terms`: "terms"
 
 All integers are big-endian. Flag and version of a `current` row are together the eight bytes of the version, because a
 version is below 2**56: so an inline row begins with the very bytes that the log record holds as its index.
