@@ -255,6 +255,9 @@ class MemoryEngine:
         """There are none unless a test sets ``file_bytes``, so a sweep is always due."""
         return EngineFiles(self.file_bytes, float("inf"))
 
+    def tend(self) -> None:
+        """There are no compactions to pause."""
+
     def row_bytes(self) -> int:
         """Bytes of all keys and values."""
         return sum(map(len, self._map.keys)) + sum(map(len, self._map.values.values()))

@@ -25,6 +25,8 @@ from kvorum.core.entries import entry_bytes
 from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError
 from kvorum.integrity.damage import Damage
 from kvorum.routing.manager import RoutingSettings
+from kvorum.space.plan import Plan
+from kvorum.space.watch import Endless
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_sim.disk import SimulatedLog
@@ -392,6 +394,7 @@ class Process:
             scheduler=self.scheduler,
             staging=self.staging,
             damage=self.damage,
+            space=Endless(Plan(log_for_snapshot_bytes=0)),  # so that the bounds of the log hold
         )
 
     def __repr__(self) -> str:

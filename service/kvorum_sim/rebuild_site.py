@@ -60,7 +60,7 @@ class SimulatedSite:
         """Those of the real `Damage`."""
         return self._process.damage.findings
 
-    def room_bytes(self) -> float:
+    def next_store_may_take_bytes(self) -> float:
         """A fault that fills the log's disk or the store's leaves no room."""
         is_full = self._process.disk.log.files.full or self._process.staging.engine.full
         return 0 if is_full else self.free_bytes

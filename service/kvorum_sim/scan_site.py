@@ -117,7 +117,7 @@ class _Volume:
         return self._process.staging.engine.folder.name
 
     def has_ample_space(self) -> bool:
-        return self._process.site.room_bytes() > 0
+        return self._process.site.next_store_may_take_bytes() > 0
 
     def view(self) -> View:
         return self._process.staging.engine.snapshot()

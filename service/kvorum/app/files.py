@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
-from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.app.directory import open_directory
@@ -14,8 +13,13 @@ from kvorum.config._ports import check_ports
 from kvorum.consensus.base.applier import head_start
 from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.restore._inspection import Contents, inspect_directory
+from kvorum.space.sizes import sizes
+from kvorum.space.usage import Limits
+from kvorum.space.watch import SpaceWatch
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.engines import open_engine
+from kvorum.storage.free_space import DiskGauge
+from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -23,7 +27,8 @@ from kvorum.storage.wal.system import pinned
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.app.capacity.headroom import Headroom
+    from structlog.typing import FilteringBoundLogger
+
     from kvorum.config.settings import Settings
     from kvorum.storage.data_directory import DataDirectory
 
@@ -34,8 +39,9 @@ class NodeFiles:
     def __init__(
         self,
         settings: Settings,
-        headroom: Headroom,
+        logger: FilteringBoundLogger,
         *,
+        embedded: bool,
         run_on_loop: Callable[[Callable[[], None]], object],
         fail: Callable[[BaseException], None],
         is_awaited: Callable[[], bool],
@@ -46,14 +52,17 @@ class NodeFiles:
 
         Args:
             settings: The node's configuration.
-            headroom: Knows the sizes that fit the volume.
+            logger: Hears when the disk gets full.
+            embedded: Whether the node runs inside the program that uses it.
             run_on_loop: Takes the reports of the log's thread.
             fail: Ends the process after a fatal error of the log.
             is_awaited: Whether another process waits to take the directory over.
             needs_ports: Whether to refuse at once if a port is taken.
         """
-        self.sizes = headroom.sizes()
-        engine, tuning = settings.database.engine, replace(self.sizes.tuning, is_awaited=is_awaited)
+        limits, gauge = Limits.of(settings, embedded=embedded), DiskGauge(settings.data_directory)
+        self.sizes = sizes(settings, limits, gauge, embedded=embedded)
+        self.space = SpaceWatch(limits, self.sizes, gauge, logger)
+        engine, tuning = settings.database.engine, self._tuning(settings, is_awaited)
         # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
         segment_bytes = int(self.sizes.segment_bytes * (1 - head_start(settings.node_id) / 8))
         with ExitStack() as undo:
@@ -79,13 +88,24 @@ class NodeFiles:
                 fail=fail,
                 system=self._log_calls,
                 installed=directory.installed,
-                expendable_index=self.executor.applied_index if headroom.on else 0,
+                expendable_index=self.executor.applied_index if limits.keeps_headroom else 0,
                 recovery=contents.recovery,
             )
             undo.callback(self.log.close)
             directory.visit.hand_over()
             self._finish_interrupted_work()
             undo.pop_all()
+
+    def _tuning(self, settings: Settings, is_awaited: Callable[[], bool]) -> EngineTuning:
+        space = self.space
+        return EngineTuning(
+            write_buffer_size_mb=self.sizes.write_buffer_size_mb,
+            max_write_buffer_number=settings.rocksdb.max_write_buffer_number,
+            block_cache_size_mb=settings.rocksdb.block_cache_size_mb,
+            is_awaited=is_awaited,
+            space_plan=lambda: space.plan,
+            scale=self.sizes.file_scale,
+        )
 
     def _finish_interrupted_work(self) -> None:
         directory = self.directory

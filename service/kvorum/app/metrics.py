@@ -11,14 +11,13 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
-    from kvorum.app.capacity.quota import StoreQuota
     from kvorum.consensus.consensus import Consensus
     from kvorum.consensus.upkeep.upkeep import Upkeep
     from kvorum.core.ids import Incarnation
     from kvorum.core.ports import StorageEngine
-    from kvorum.core.space import Reserve
     from kvorum.observe.metrics import Sample
     from kvorum.peers.tcp import TcpPeerLinks
+    from kvorum.space.reserve import Reserve
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.statemachine.expiry.expiry import Lifetimes
     from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -56,7 +55,7 @@ def log_metrics(log: SegmentedLog) -> Iterable[Metric]:
 def store_metrics(
     engine: StorageEngine,
     executor: KvStoreExecutor,
-    quota: StoreQuota,
+    quota_bytes: int,
     upkeep: Upkeep,
     limits_used: Mapping[str, float],
 ) -> Iterable[Metric]:
@@ -71,7 +70,7 @@ def store_metrics(
     yield gauge(
         "kvorum_backend_quota_bytes",
         "The store's quota. A store of this size is full. 0 without a quota.",
-        quota.limit_bytes,
+        quota_bytes,
     )
     yield gauge("kvorum_backend_keys", "Rows of the store, estimated.", figures.keys)
     yield gauge(

@@ -23,9 +23,6 @@ from kvorum.app import reports
 from kvorum.app.administration.last_backup import BackupRecord
 from kvorum.app.administration.log_feed import LogFeed
 from kvorum.app.administration.overview import Overview
-from kvorum.app.capacity.headroom import Headroom
-from kvorum.app.capacity.quota import StoreQuota
-from kvorum.app.capacity.volume import VolumeWatch
 from kvorum.app.descriptors import http_max, raise_limit
 from kvorum.app.encryption import Encryption
 from kvorum.app.files import NodeFiles
@@ -51,9 +48,9 @@ from kvorum.observe.sickness import advise_on_damage, advise_on_fatal_damage
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import ServiceAccounts
+from kvorum.space.watch import LOOK_S
 from kvorum.storage import layout
 from kvorum.storage._peer_notes import PeerNotesFile
-from kvorum.storage.free_space import FreeSpace
 from kvorum.storage.rocksdb import must_not_be_stopped
 from kvorum.thrift.server import ThriftServer
 from kvorum_idl._clock import machine_ns, monotonic
@@ -83,9 +80,6 @@ ALONE_POLL_S = 0.005
 
 LAST_SWEEP_S: Final = 0.25
 """How long an embedded node that closes may go on removing old versions."""
-
-SPACE_LOOK_S: Final = 0.25
-"""How often the free space is checked; a check costs a few microseconds."""
 
 STORE_RESUME_S: Final = 60.0
 """RocksDB resumes within seconds once there is space again. If it has not after this long, only a restart helps."""
@@ -132,19 +126,18 @@ class Node:
         self._wall_ms = wall_ms or _machine_ms
         self.is_awaited = False
         """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
-        self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
-        self.quota = StoreQuota(settings.quota)
-        headroom = Headroom(settings, self.space, embedded=embedded)
         self.descriptors = descriptors or raise_limit()  # before the store opens, which takes a share of them
         self.files = files = NodeFiles(
             settings,
-            headroom,
+            self._logger,
+            embedded=embedded,
             run_on_loop=lambda report: loop.call_soon_threadsafe(self.server.flush_after, report),
             fail=fail,
             is_awaited=lambda: self.is_awaited,
             needs_ports=needs_ports,
         )
         self.directory, self.stores, self.executor, self.log = files.directory, files.stores, files.executor, files.log
+        self.space = files.space
         self.links = self._make_links()
         self.scaler = self._make_scaler()
         self._peer_notes = PeerNotesFile(self.directory, self._logger)
@@ -154,7 +147,6 @@ class Node:
         dependencies = self._dependencies()
         self.consensus, self.cluster, self.routing, self.cache = self._make_rooms(dependencies)
         self.server: ThriftServer = self._make_server()
-        self._volume = VolumeWatch(self.space, headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
         self.backups = BackupRecord(self.executor, self.consensus.standing, self.log)
@@ -222,7 +214,7 @@ class Node:
             self.stores,
             self.log,
             findings=lambda: self.damage.findings,
-            room_bytes=self._volume.room_bytes,
+            next_store_may_take_bytes=lambda: self.space.plan.next_store_may_take_bytes,
             announce=self._announce,
         )
         is_automatic = self.settings.cluster.rebuild_damaged
@@ -236,12 +228,11 @@ class Node:
         """Give each part what was made after it."""
         consensus, edge = self.consensus, self.server.edge
         self.damage.attach(consensus)
-        consensus.upkeep.scale = self.files.sizes.tuning.scale
         consensus.health.on_aside = self.server.step_aside
         consensus.cutter.archived_index = self.backups.archived_index
         edge.cache = self.cache
         edge.overview = self._overview.text
-        edge.store_full = self._volume.full_by
+        edge.store_full = lambda: self.space.plan.full_by
 
     @property
     def engine(self) -> StorageEngine:
@@ -287,6 +278,7 @@ class Node:
             scheduler=self.scheduler,
             staging=self.stores,
             damage=self.damage,
+            space=self.space,
             cpu_s=time.process_time,
         )
 
@@ -518,14 +510,14 @@ class Node:
         except StorageFailedError as error:
             self._fail(error)
             return
-        self._volume.look()
+        self.consensus.look_at_space()
         self._look_for_failed_compaction()
         self.damage.tick()
         if self.scan is not None:
             self.scan.look()
         self._overview.look()
         self._end_if_store_stays_stopped()
-        self._timer = self._loop.call_later(SPACE_LOOK_S, self._tick)
+        self._timer = self._loop.call_later(LOOK_S, self._tick)
 
     def _look_for_failed_compaction(self) -> None:
         """RocksDB reports such a failure only to the next write, which an idle node would wait for."""
@@ -537,7 +529,7 @@ class Node:
 
     def _end_if_store_stays_stopped(self) -> None:
         now = self._loop.time()
-        if self.consensus.applier.has_space or not self.space.ample or self.space.lacks_inodes():
+        if self.consensus.applier.has_space or not self.space.plan.is_ample or self.space.lacks_inodes():
             self._store_stuck_since = None
         elif self._store_stuck_since is None:
             self._store_stuck_since = now

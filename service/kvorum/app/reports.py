@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from typing import TYPE_CHECKING, Protocol
 
 import kvorum
@@ -25,7 +24,6 @@ from kvorum.thrift.metrics import edge_metrics
 
 if TYPE_CHECKING:
     from kvorum.app.administration.declared_access import DeclaredAccess
-    from kvorum.app.capacity.quota import StoreQuota
     from kvorum.app.encryption import Encryption
     from kvorum.cache.service import CacheService
     from kvorum.cluster.cluster import Cluster
@@ -38,9 +36,9 @@ if TYPE_CHECKING:
     from kvorum.peers.tcp import TcpPeerLinks
     from kvorum.rebuild.rebuilder import Rebuilder
     from kvorum.restore.at_startup import Restoring
+    from kvorum.space.watch import SpaceWatch
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.storage.data_directory import DataDirectory
-    from kvorum.storage.free_space import FreeSpace
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
     from kvorum.thrift.server import ThriftServer
@@ -54,8 +52,7 @@ class Parts(Protocol):
     stores: StagedStores
     executor: KvStoreExecutor
     log: SegmentedLog
-    space: FreeSpace
-    quota: StoreQuota
+    space: SpaceWatch
     consensus: Consensus
     cluster: Cluster
     cache: CacheService
@@ -87,7 +84,11 @@ def metrics(node: Parts) -> bytes:
             node.cluster.metrics,
             lambda: log_metrics(node.log),
             lambda: store_metrics(
-                node.stores.engine, node.executor, node.quota, node.consensus.upkeep, _limits_used(node)
+                node.stores.engine,
+                node.executor,
+                node.space.plan.quota_bytes,
+                node.consensus.upkeep,
+                _limits_used(node),
             ),
             lambda: reserve_metrics(node.consensus.proposals.reserve),
             lambda: lease_metrics(node.executor.lifetimes, node.consensus.renewals.renewed_total),
@@ -194,7 +195,6 @@ def _status_of_data(node: Parts) -> dict[str, object]:
 def sizes(node: Parts) -> dict[str, int]:
     """The size of the store, and the room that it has. Held files count as free, or caches would shrink for them."""
     figures = node.stores.engine.statistics()
-    with contextlib.suppress(OSError):  # the watch over the volume deals with that
-        node.space.look()  # files that were just released must not be missing from both figures
-    free_bytes = node.space.free_bytes + figures.held_bytes
-    return {"bytes": figures.bytes_on_disk, "quota_bytes": node.quota.limit_bytes, "free_bytes": free_bytes}
+    # Measured anew: files that were just released must not be missing from both figures.
+    free_bytes = node.space.gauge.disks().store.free_bytes + figures.held_bytes
+    return {"bytes": figures.bytes_on_disk, "quota_bytes": node.space.plan.quota_bytes, "free_bytes": free_bytes}

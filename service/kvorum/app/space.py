@@ -16,7 +16,9 @@ import kvorum
 from kvorum.app.node import Node
 from kvorum.core.errors import ErrorCode, OutOfSpaceError, Refusal
 from kvorum.observe.metrics import Metric, gauge, render
-from kvorum.storage.free_space import FreeSpace
+from kvorum.space.plan import lacks_space
+from kvorum.space.usage import Limits
+from kvorum.storage.free_space import DiskGauge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -52,7 +54,7 @@ async def open_node(settings: Settings, fail: Callable[[BaseException], None], s
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(stop.wait(), WAIT_S)
                 break
-            if waiting.space.look():
+            if waiting.look():
                 try:
                     node = Node(settings, loop, fail)
                 except OutOfSpaceError as error:
@@ -70,16 +72,28 @@ class _Waiting:
 
     def __init__(self, settings: Settings, error: OutOfSpaceError) -> None:
         self.reason = str(error)
-        self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
+        self._gauge = DiskGauge(settings.data_directory)
+        self._free_bytes = 0
+        self._lacks_bytes = False
         self._settings = settings
         self._http: ObserveServer | None = None
 
+    def look(self) -> bool:
+        """Measure the free space; returns whether it is worth another attempt."""
+        disk = self._gauge.disks().directory
+        self._free_bytes = disk.free_bytes
+        self._lacks_bytes = lacks_space(Limits.of(self._settings), disk, has_lacked=self._lacks_bytes)
+        return not self._lacks_bytes
+
+    def _lacks_inodes(self) -> bool:
+        return not self._lacks_bytes and self._gauge.lacks_inodes()
+
     async def start(self) -> None:
         """Log the reason and open the HTTP port."""
-        self.space.look()
-        cause = "no inodes left" if self.space.lacks_inodes() else "disk full"
+        self.look()
+        cause = "no inodes left" if self._lacks_inodes() else "disk full"
         text = f"{cause}: this node starts by itself once there is space"
-        log.error(text, node_id=self._settings.node_id, free_bytes=self.space.free_bytes, reason=self.reason)
+        log.error(text, node_id=self._settings.node_id, free_bytes=self._free_bytes, reason=self.reason)
         if self._settings.http_port is None:
             return
         from kvorum.observe.http import ObserveServer  # noqa: PLC0415  # a node without HTTP must not pay for it
@@ -106,8 +120,8 @@ class _Waiting:
             "version": kvorum.__version__,
             "state": "waiting for disk space",
             "reason": self.reason,
-            "free_bytes": self.space.free_bytes,
-            **({"lacks_inodes": True} if self.space.lacks_inodes() else {}),
+            "free_bytes": self._free_bytes,
+            **({"lacks_inodes": True} if self._lacks_inodes() else {}),
             "checks": {"disk_space": False},
         }
 
@@ -124,7 +138,7 @@ class _Waiting:
         yield gauge(
             "kvorum_volume_free_bytes",
             "Bytes that the node may still use. Space that is reserved for the superuser does not count.",
-            self.space.free_bytes,
+            self._free_bytes,
         )
 
     # --- observe.admin.AdminOperations ---

@@ -320,7 +320,11 @@ class Peers:
         self.promises.tick(now)
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
-        readiness = consensus.status.has_backlog(), standing.term if standing.may_serve else None, standing.fullness
+        readiness = (
+            consensus.status.has_backlog(),
+            standing.term if standing.may_serve else None,
+            standing.space.plan.fullness,
+        )
         if readiness != self._readiness_told:
             self._readiness_told, interval_s = readiness, 0.0  # the readiness of others depends on it
         if now - self._reported_at >= interval_s:
@@ -408,7 +412,7 @@ class Peers:
             leaving=self.leaving,
             doubted=standing.doubted,
             has_backlog=consensus.status.has_backlog(),
-            fullness=standing.fullness,
+            fullness=standing.space.plan.fullness,
         )
         consensus.manager.send(peer, frames.REPORT, frames.encode_report(report))
 

@@ -37,7 +37,7 @@ from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
 from kvorum.core.machine import PeerWaits, Ticked
-from kvorum.core.space import writable_bytes
+from kvorum.space.usage import Usage
 from kvorum.statemachine.rows.terms import NUMBER_BYTES
 
 if TYPE_CHECKING:
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.upkeep.retention import RetainedState
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
-    from kvorum.core.space import Fullness
+    from kvorum.space.plan import Plan
     from kvorum.statemachine.executor import KvStoreExecutor
 
 EXPIRY_S: Final = 4.5 * TICK_S
@@ -78,6 +78,7 @@ class Consensus:
         self.create_task = partial(create_task, dependencies.loop)
         """Runs something beside everything else; what it raises ends the process."""
         self._draw = dependencies.randomness.random
+        self._log = dependencies.log
         self._note_removed = dependencies.on_removed
         self.peer_notes, self.write_peer_notes = dependencies.peer_notes, dependencies.write_peer_notes
         self.standing = standing = Standing(settings, dependencies)
@@ -156,6 +157,7 @@ class Consensus:
             settings,
             dependencies,
             tag_prefix=TAG.pack(dependencies.incarnation, self.nonce, 0)[:16],
+            plan_space=self._plan_space,
             first_position=own_numbers,
         )
         self.proposals.value_of = store.get
@@ -203,7 +205,13 @@ class Consensus:
         )
         early = head_start(settings.node_id)
         self.upkeep = Upkeep(
-            self._store, settings.retention, self.clock, self.applier.flush_now, early, dependencies.damage
+            self._store,
+            settings.retention,
+            self.clock,
+            self.applier.flush_now,
+            dependencies.space,
+            early,
+            dependencies.damage,
         )
 
     # --- life ---
@@ -334,7 +342,7 @@ class Consensus:
             self.retention.tick(now)
             self.upkeep.tick(now)
             self.proposals.grouping.pause_s_per_byte = self.upkeep.pause_s_per_byte
-        self.stale_deadlines.tick(now, urgent=self.upkeep.urgent)
+        self.stale_deadlines.tick(now, urgent=self.standing.space.plan.is_full)
         if now >= self._forget_at:
             self._forget_at = now + FORGET_S
             store = self._store
@@ -362,17 +370,34 @@ class Consensus:
         if not self.entrance.flushed() and self.standing.machine is not None and not self._stopped:
             self.cutter.cut()
 
-    def fit_writes(self, fullness: Fullness, own_bytes: float) -> None:
-        """Take only the writes that the volumes of a quorum have room for; the arguments are this node's figures."""
-        standing, linked = self.standing, self.contacts.linked()
-        standing.fullness = fullness
-        others = (linked[voter][1].fullness for voter in standing.members.voters if voter in linked)
-        self.proposals.room_bytes = writable_bytes(fullness, own_bytes, others, standing.members.quorum)
+    def look_at_space(self) -> None:
+        """Get a new plan for the disks, and act on it. Whoever runs the node calls this every `space.watch.LOOK_S`."""
+        standing, plan = self.standing, self._plan_space()
+        self.proposals.follow(plan)
+        self.manager.space_changed(Silence.RESERVE_USED, not plan.must_withdraw)
+        # Only a leader counts: a follower's files reach the limit at another moment than the leader's.
+        is_in_use = plan.is_full and standing.is_leader and self._has_replayed()
+        self.proposals.reserve.look(
+            plan.reserve_bytes, plan.stored_bytes, plan.reserve_may_take_bytes, is_in_use=is_in_use
+        )
+        if plan.must_trim_log and standing.machine is not None and not (standing.installing or self._stopped):
+            self.cutter.cut(margin=False)  # that needs no quorum, and no free space
 
-    def shorten_log(self) -> None:
-        """The disk is nearly full: drop what the store holds durably. That needs no quorum, and no free space."""
-        if self.standing.machine is not None and not (self.standing.installing or self._stopped):
-            self.cutter.cut(margin=False)
+    def _plan_space(self) -> Plan:
+        standing, linked = self.standing, self.contacts.linked()
+        usage = Usage(
+            store=self._store.files(),
+            log_bytes=int(self._log.statistics()["size_bytes"]),
+            uncommitted_bytes=standing.machine.uncommitted_bytes if standing.machine else 0,
+            has_replayed=self._has_replayed(),
+            peers=tuple(linked[voter][1].fullness for voter in standing.members.voters if voter in linked),
+            quorum=standing.members.quorum,
+        )
+        self._store.engine.tend()
+        return standing.space.look(usage)
+
+    def _has_replayed(self) -> bool:
+        return self.standing.applied_index >= self._log.recovered.last_index
 
     def reclaim(self) -> None:
         """On demand: have what is past retention leave store and log now; `Upkeep.is_reclaiming` tells the end."""

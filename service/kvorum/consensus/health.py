@@ -15,9 +15,9 @@ from kvorum.consensus.sickness.judge import HEALTHY, Facts, Judge, Verdict, Vita
 from kvorum.consensus.sickness.waits import FLOOR_S, WINDOW_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
-from kvorum.core.space import Fullness
 from kvorum.core.status import Sickness
 from kvorum.observe.sickness import CAUSES
+from kvorum.space.usage import Fullness
 
 if TYPE_CHECKING:
     from collections.abc import Callable

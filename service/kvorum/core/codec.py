@@ -6,7 +6,7 @@ Byte form of a proposal: the payload of a COMMAND entry.
     offset  bytes  field
     0       8      incarnation of the answering node       the tag: whose client waits for this entry
     8       8      boot nonce of its process
-    16      1      the part of the reserve that it may use, or 0 (`core.space`)
+    16      1      the part of the reserve that it may use, or 0 (`space.reserve`)
     17      7      sequence number within that process
     24      1      opcode: 1 set, 2 delete, 3 versionstamped key, 4 versionstamped value, 5 atomic commit;
                    plus 128: an identity comes before the body

@@ -146,7 +146,11 @@ class StorageEngine(View, Protocol):
         ...
 
     def files(self) -> EngineFiles:
-        """Costs a few microseconds."""
+        """Costs a few microseconds, and changes nothing."""
+        ...
+
+    def tend(self) -> None:
+        """Pause the engine's own compactions while they might not fit the disk. Call it several times a second."""
         ...
 
     def row_bytes(self) -> int:

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from kvorum.integrity.scan_ports import Host, Mark
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.engines import Engine
-    from kvorum.storage.free_space import FreeSpace
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
 
@@ -49,7 +48,6 @@ class Parts(Protocol):
     directory: DataDirectory
     stores: StagedStores
     log: SegmentedLog
-    space: FreeSpace
 
 
 class Volume(Files, Protocol):
@@ -210,7 +208,7 @@ class _Files:
         return self._node.directory.state_path.name
 
     def has_ample_space(self) -> bool:
-        return self._node.space.ample
+        return self._node.consensus.standing.space.plan.is_ample
 
     def view(self) -> View:
         return _engine(self._node).uncached_snapshot()

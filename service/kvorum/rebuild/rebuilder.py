@@ -45,7 +45,7 @@ class Site(Protocol):
         """The node's damage."""
         ...
 
-    def room_bytes(self) -> float:
+    def next_store_may_take_bytes(self) -> float:
         """By how much the node's files may grow before the node refuses a write."""
         ...
 
@@ -205,7 +205,7 @@ class Rebuilder:
     def _must_go_on(self) -> None:
         if self._standing.removed:
             _refuse("the cluster has removed the node")
-        if self._site.room_bytes() <= 0:  # a full disk would cost the node's vote
+        if self._site.next_store_may_take_bytes() <= 0:  # a full disk would cost the node's vote
             _refuse(f"the volume has no room for the rest of the new store. Enlarge it, or {rules.REPLACE_VOLUME}")
         _refuse(rules.flaw_of_files(self._site.findings()))
 
@@ -225,7 +225,7 @@ class Rebuilder:
     def _flaw_of(self, source: Report | Refusal) -> str | None:
         if isinstance(source, Refusal):
             return source.text if source.code == ErrorCode.UNSUPPORTED else rules.NO_HEALTHY_LEADER
-        return rules.flaw_of_source(source, self._site.room_bytes())
+        return rules.flaw_of_source(source, self._site.next_store_may_take_bytes())
 
     async def _check_log(self) -> None:
         """A damaged node does not scan, so its findings may lack damage in the log."""

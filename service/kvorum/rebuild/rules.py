@@ -70,16 +70,16 @@ def flaw_of_files(findings: Sequence[Finding]) -> str | None:
     return None
 
 
-def flaw_of_source(source: Report, room_bytes: float) -> str | None:
+def flaw_of_source(source: Report, next_store_may_take_bytes: float) -> str | None:
     """Why a node may not copy the store of this peer."""
     if source.is_damaged:
         return NO_HEALTHY_LEADER
     if source.node_id in source.differing:
         return f"node {source.node_id} runs 0.11.0, and may be outvoted. Upgrade that node, or run kvorum leader move"
-    if source.store_bytes > room_bytes:
+    if source.store_bytes > next_store_may_take_bytes:
         return (
             f"two stores don't fit: the new one needs {source.store_bytes / 1e6:,.0f} MB, and the volume has room for "
-            f"{max(0, room_bytes) / 1e6:,.0f} MB. Enlarge the volume, or {REPLACE_VOLUME}"
+            f"{max(0, next_store_may_take_bytes) / 1e6:,.0f} MB. Enlarge the volume, or {REPLACE_VOLUME}"
         )
     return None
 

@@ -30,12 +30,12 @@ class NodeSite:
         log: SegmentedLog,
         *,
         findings: Callable[[], Sequence[Finding]],
-        room_bytes: Callable[[], float],
+        next_store_may_take_bytes: Callable[[], float],
         announce: Callable[[str, str], None],
     ) -> None:
         self._directory, self._stores, self._log = directory, stores, log
         self.findings = findings
-        self.room_bytes = room_bytes
+        self.next_store_may_take_bytes = next_store_may_take_bytes
         self.announce = announce
         self._record = directory.pin.route(directory.path / LAST_REBUILD)
         try:

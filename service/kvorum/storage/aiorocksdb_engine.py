@@ -285,6 +285,9 @@ class AiorocksdbEngine:
             self._refuse()
         return self._compactor.files()
 
+    def tend(self) -> None:
+        """The package cannot pause compactions."""
+
     def row_bytes(self) -> int:
         """Bytes of all rows before compression."""
         return row_bytes(self._database.native.property, self._tables.text)

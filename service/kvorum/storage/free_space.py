@@ -1,4 +1,4 @@
-"""Measures the free space of the data volume, and whether it is enough to take writes."""
+"""Measures the free space and the inodes of a node's disks. The package `space` decides what follows."""
 
 from __future__ import annotations
 
@@ -6,21 +6,12 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Final
 
+from kvorum.space.usage import Disk, Disks
 from kvorum.storage.layout import FIRST_STORE, LOG
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
-
-SMALL_VOLUME_PARTS: Final = 20
-"""The reserve is at most one part in this many of the volume."""
-
-HYSTERESIS: Final = 2
-"""This many reserves must be free before there is enough space again: a node should not switch back and forth."""
-
-AMPLE_BYTES: Final = 128 * 1024 * 1024
-AMPLE_PARTS: Final = 10
-"""With this much free space (one part in this many of a small volume), nothing should still be waiting for space."""
 
 INODES_MIN: Final = 16
 """Opening a store makes several files, and a failed attempt gives some of them back."""
@@ -53,41 +44,36 @@ def _nearest(path: Path) -> Path:
     return path
 
 
-class FreeSpace:
-    """The volume of one directory, as of the latest `look`."""
+class DiskGauge:
+    """`space.watch.Gauge` for a data directory."""
 
-    def __init__(
-        self, path: Path, reserve_bytes: int, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
-    ) -> None:
-        """
-        Nothing is measured yet.
-
-        Args:
-            path: A directory, which need not exist yet.
-            reserve_bytes: Space that must stay free; less on a small volume, see `SMALL_VOLUME_PARTS`.
-            statvfs: The system call; replaced in tests.
-        """
+    def __init__(self, path: Path, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs) -> None:
+        """The directory need not exist yet. Tests replace the system call."""
         self._path = path
-        self.reserve_bytes = reserve_bytes
         self._statvfs = statvfs
-        self.free_bytes = 0
-        self.total_bytes = 0
-        self.kept_bytes = 0
-        """The reserve on this volume."""
-        self.enough = True
-        """False once the reserve is used up, until twice the reserve is free."""
-        self.ample = True
+
+    def disks(self) -> Disks:
+        """The disks as they are now."""
+        volume = self._statvfs(_nearest(self._path))
+        return Disks.one(Disk(volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize))
 
     def lacks_inodes(self) -> bool:
-        """Whether inodes are what is missing now, and not the bytes of the reserve."""
-        return self.enough and lacks_inodes(self._path, self._statvfs)
+        """Whether a disk has free bytes, but takes no more files."""
+        return lacks_inodes(self._path, self._statvfs)
 
-    def look(self) -> bool:
-        """Measure the free space; returns `enough`."""
-        volume = self._statvfs(_nearest(self._path))
-        self.total_bytes = total = volume.f_blocks * volume.f_frsize
-        self.free_bytes = free = volume.f_bavail * volume.f_frsize
-        self.kept_bytes = reserve = min(self.reserve_bytes, total // SMALL_VOLUME_PARTS)
-        self.enough = free >= (reserve if self.enough else HYSTERESIS * reserve)
-        self.ample = self.enough and free >= min(AMPLE_BYTES, total // AMPLE_PARTS)
-        return self.enough
+    def own_bytes_on(self, disk: Disk) -> int:  # noqa: ARG002 - there is one disk
+        """The size of the node's files."""
+        return _bytes_in(self._path)
+
+    def log_bytes(self) -> int:
+        """The size of the log's files."""
+        return _bytes_in(self._path / LOG)
+
+
+def _bytes_in(directory: Path) -> int:
+    total = 0
+    for folder, _, files in os.walk(directory):
+        for name in files:
+            with contextlib.suppress(OSError):
+                total += os.lstat(f"{folder}/{name}").st_size
+    return total

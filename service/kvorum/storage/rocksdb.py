@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics, View
+from kvorum.space.plan import Plan
 from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.ownership import denied
@@ -134,10 +135,8 @@ class EngineTuning:
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
     is_awaited: Callable[[], bool] = lambda: False
     """Whether another process waits to open the store; then closing leaves a compaction to it."""
-    coming_bytes: Callable[[], int] = lambda: 0
-    """Free space that the replay of the log may still take. A compaction must not count on it."""
-    headroom_bytes: Callable[[], float] = lambda: 0
-    """Free space below which the node refuses writes. A compaction may use it only if it frees its input."""
+    space_plan: Callable[[], Plan] = Plan
+    """The node's latest plan for its disks, which says what a compaction must leave free; called from any thread."""
     scale: float = 1.0
     """Below 1 on a small volume: files, levels and the steps of compactions shrink by this factor."""
     read_only: bool = False

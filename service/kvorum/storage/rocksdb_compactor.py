@@ -6,7 +6,7 @@ other. Two files in the store's directory carry over to the next process: `compa
 go on, and `compaction-done` has the time at which the last compaction ended.
 
 No compaction may fill the disk: RocksDB then refuses flushes and compactions until that one's whole input would fit,
-however little of it is alive. So RocksDB's own compactions pause while they might not fit.
+however little of it is alive. So RocksDB's own compactions pause while they might not fit (`space.merges`).
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
+from kvorum.space import merges
 from kvorum.storage.layout import COMPACTION_DONE, COMPACTION_DUE
 from kvorum.storage.rocksdb import FLUSHED_FILES_MAX, MEBIBYTE, be_nice, unmerged_bytes
 from kvorum_idl._clock import machine_ns
@@ -36,9 +37,6 @@ Only the stretch bounds the space of a step: RocksDB takes two small files toget
 the level below. So the stretch shrinks on a small volume.
 """
 
-STRETCH_OVERSHOOT: Final = 2
-"""A stretch also rewrites the files that reach into it, so it may write so many times its length."""
-
 CLOSE_WAIT_S: Final = 5.0
 """How long closing waits for a compaction that is due. Programs that end at once would never finish one otherwise."""
 
@@ -49,14 +47,8 @@ READERS_RETRY_S: Final = 0.2
 KEPT_SHARE_MIN: Final = 0.25
 """A compaction needs space for at least this share of its input: what it keeps is only estimated."""
 
-SPACE_MARGIN: Final = 1.125
-"""Log and flushes go on during a compaction, so it needs so many times the size of what it writes."""
-
 AMPLE_BYTES: Final = 2048 * MEBIBYTE
 """With so much free space, RocksDB may begin to compact as soon as it opens."""
-
-ROUNDING_BYTES: Final = MEBIBYTE
-"""By so much the unmerged files can be larger than RocksDB says: it rounds the size of each level."""
 
 
 class Tables(Protocol):
@@ -143,7 +135,7 @@ class Compactor:
         rested_s = abs(machine_ns() / 1e9 - self._done_at) if self._thread is None else 0.0
         unflushed = self._figure("cur-size-all-mem-tables")
         is_writing = any(map(self._figure, ("num-running-flushes", "num-running-compactions")))
-        unmerged = self.pause_if_cramped()
+        unmerged = unmerged_bytes(self._tables.text)
         return EngineFiles(
             self._tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing
         )
@@ -151,18 +143,15 @@ class Compactor:
     def _figure(self, name: str) -> int:
         return int(self._tables.text(f"rocksdb.{name}") or 0)
 
-    def pause_if_cramped(self) -> int:
-        """Let RocksDB compact by itself only while the unmerged files would fit once more; returns their size."""
-        unmerged = unmerged_bytes(self._tables.text)
+    def pause_if_cramped(self) -> None:
+        """Let RocksDB compact by itself only while the unmerged files would fit once more."""
         if not self._closing:
-            # What is flushed before the next look takes space twice: as a file, and in the merge of that file.
-            needed = unmerged + ROUNDING_BYTES + 2 * self._figure("cur-size-all-mem-tables")
-            self._tables.pause_compactions(paused=self._room_bytes() < needed)
-        return unmerged
+            unmerged, unflushed = unmerged_bytes(self._tables.text), self._figure("cur-size-all-mem-tables")
+            fits = merges.merge_fits(self._output_max(), unmerged_bytes=unmerged, unflushed_bytes=unflushed)
+            self._tables.pause_compactions(paused=not fits)
 
-    def _room_bytes(self) -> float:
-        """How much a compaction may write."""
-        return max(0, free_bytes(self._path) - self._tuning.coming_bytes()) / SPACE_MARGIN
+    def _output_max(self) -> float:
+        return merges.output_max(free_bytes(self._path), self._tuning.space_plan().replay_bytes)
 
     def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""
@@ -225,21 +214,29 @@ class Compactor:
         if self._awaits_reader:
             self._lacks_space = True
             return False
-        tables, free = self._tables, self._room_bytes()
-        needed = 2 * min(tables.file_bytes() * self._kept_share, self._tuning.compaction_bytes)
-        needed = max(needed, unmerged_bytes(tables.text) * self._kept_share)
+        tables, free = self._tables, self._output_max()
+        needed = merges.stretch_needs(
+            store_bytes=tables.file_bytes(),
+            unmerged_bytes=unmerged_bytes(tables.text),
+            step_bytes=self._tuning.compaction_bytes,
+            kept_share=self._kept_share,
+        )
         if free < needed and self._alive_bytes is None:
             self._alive_bytes = self._count_alive(needed)
         self._lacks_space = free < min(needed, self._alive_bytes or inf)
         return not self._lacks_space
 
     def _would_hold_headroom(self) -> bool:
-        """While a reader holds the replaced tables, each stretch takes space and frees none."""
         live_bytes = self._tables.file_bytes()
         if self._figure("total-sst-files-size") <= live_bytes:
             return False
-        stretch_bytes = STRETCH_OVERSHOOT * STRETCH_BYTES * self._tuning.scale + unmerged_bytes(self._tables.text)
-        return self._room_bytes() - self._tuning.headroom_bytes() < min(live_bytes, stretch_bytes)
+        return not merges.stretch_fits_beside_reader(
+            self._output_max(),
+            headroom_bytes=self._tuning.space_plan().kept_free_bytes,
+            store_bytes=live_bytes,
+            unmerged_bytes=unmerged_bytes(self._tables.text),
+            stretch_bytes=STRETCH_BYTES * self._tuning.scale,
+        )
 
     def _count_alive(self, limit: float) -> float:
         """The most that a compaction can write, or infinity above a limit. The estimate knows only the last sweep."""

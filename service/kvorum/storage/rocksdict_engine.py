@@ -351,6 +351,10 @@ class RocksdictEngine:
         """The size of the files, and how it stands with compactions."""
         return self._compactor.files()
 
+    def tend(self) -> None:
+        """See `core.ports.StorageEngine.tend`."""
+        self._compactor.pause_if_cramped()
+
     def row_bytes(self) -> int:
         """Bytes of all rows before compression."""
         return row_bytes(self._database.property_int_value, self._database.property_value)

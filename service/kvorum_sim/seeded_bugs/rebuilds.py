@@ -100,13 +100,13 @@ BUGS: Final = (
         "two stores need not fit",
         "A rebuild begins on a volume that it will fill.",
         "test_lack_of_room_is_refused",
-        edit(_SOURCE, ("source.store_bytes > room_bytes", "False")),
+        edit(_SOURCE, ("source.store_bytes > next_store_may_take_bytes", "False")),
     ),
     _bug(
         "copy fills the volume",
         "The copy goes on without room, which costs the node's vote.",
         "test_room_runs_out_in_the_copy",
-        edit(f"{_REBUILDER}._must_go_on", ("self._site.room_bytes() <= 0", "False")),
+        edit(f"{_REBUILDER}._must_go_on", ("self._site.next_store_may_take_bytes() <= 0", "False")),
     ),
     _bug(
         "two nodes at once",

@@ -78,7 +78,7 @@ def holds_only_yesterday(directory):
 def test_swap_at_a_random_moment_harms_neither_directory(directories, monkeypatch, seed):
     """Writes, flushes, compactions and new segments are under way. In some seeds the owner does not look in time."""
     chance, swap, (live, copy, aside) = random.Random(seed), SWAPS[seed % len(SWAPS)], directories
-    monkeypatch.setattr("kvorum.app.capacity.headroom.EMBEDDED_SEGMENT_BYTES", 1)
+    monkeypatch.setattr("kvorum.space.sizes.EMBEDDED_SEGMENT_BYTES", 1)
     monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", (0.25, 0.001, 3600)[seed % 3])
     before, acknowledged, swapped = contents(copy), {}, threading.Event()
     db = kvorum.connect(f"file:{live}?values=bytes&timeout=60&exclusive={str(seed < 6).lower()}")

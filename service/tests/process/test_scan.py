@@ -87,7 +87,7 @@ async def test_scan_gives_way_while_space_is_short(make_cluster):
     """This node takes no volume for ample."""
     cluster = make_cluster(1, OFTEN + HTTP)
     (node,) = cluster.nodes
-    cramped = "import kvorum.storage.free_space as f, kvorum.cli; f.AMPLE_BYTES, f.AMPLE_PARTS = 2**80, 0.5"
+    cramped = "import kvorum.space.plan as f, kvorum.cli; f.AMPLE_BYTES, f.AMPLE_PARTS = 2**80, 0.5"
     node.program = [sys.executable, "-c", f"{cramped}; kvorum.cli.main()"]
     await cluster.serve()
 

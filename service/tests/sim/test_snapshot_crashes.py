@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.consensus.upkeep import snapshots
+from kvorum.space.plan import Plan
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World
 
@@ -106,7 +107,7 @@ def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypa
 
     async def story() -> None:
         follower = await a_follower_behind(world)
-        world.leader().consensus.cutter.room_bytes = 10**9
+        world.leader().consensus.standing.space.plan = Plan(log_for_snapshot_bytes=10**9)
         process = world.start(follower)
         load = asyncio.create_task(fill(world, 10**6))
         await world.until(lambda: installed(process) > 0, within_s=60, what="the snapshot is installed")

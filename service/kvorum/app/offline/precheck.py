@@ -13,8 +13,10 @@ from kvorum.cluster.place import check_place
 from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.security.declared import read_declared
+from kvorum.space.plan import lacks_space
+from kvorum.space.usage import Limits
 from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
-from kvorum.storage.free_space import NO_INODES, FreeSpace, place_without_inodes
+from kvorum.storage.free_space import NO_INODES, DiskGauge, place_without_inodes
 from kvorum.storage.layout import LOG
 from kvorum.storage.wal.inspect import read_log
 
@@ -87,9 +89,9 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         own = first_configuration(settings).member(settings.node_id)
         for _, members in reversed(log.configurations):  # the advice must fit the newest members
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
-    space = FreeSpace(path, settings.database.reserve_bytes, statvfs)
-    if space.look():
+    disk = DiskGauge(path, statvfs).disks().directory
+    if not lacks_space(Limits.of(settings), disk):
         place = place_without_inodes(path, statvfs)
         return [] if place is None else [f"{place}: {NO_INODES}"]
-    free = f"{space.free_bytes >> 20} MiB are free on the volume of {path}"
+    free = f"{disk.free_bytes >> 20} MiB are free on the volume of {path}"
     return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]

@@ -15,8 +15,8 @@ from kvorum.consensus.sickness.judge import Vitals
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import Refusal, RemoteError
 from kvorum.core.machine import Role
-from kvorum.core.space import Fullness
 from kvorum.core.status import Sickness
+from kvorum.space.usage import Fullness
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
 from kvorum.consensus.base.applier import FLUSH_BYTES
 from kvorum.core.algorithms import DEFAULT, AlgorithmSettings
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.damage import UNMONITORED, DamageMonitor
+from kvorum.space.watch import Endless, Space
 
 if TYPE_CHECKING:
     import asyncio
@@ -117,5 +118,7 @@ class Dependencies:
     """Replaces those notes in the data directory, in the background."""
     damage: DamageMonitor = UNMONITORED
     """Hears of each failed read, and says whether this node is sound, damaged or stuck."""
+    space: Space = field(default_factory=Endless)
+    """Has the plan for the disks, which says how much may still be written."""
     cpu_s: Callable[[], float] = float
     """Processor time that this process has used; by default none, as in virtual time."""

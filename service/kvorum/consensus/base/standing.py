@@ -17,12 +17,9 @@ from kvorum.core.damage import Condition
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.life import BIRTH_TERM
 from kvorum.core.machine import Role
-from kvorum.core.space import Fullness
 from kvorum.core.status import Sickness
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
     from kvorum.core.cluster import Configuration, Member
     from kvorum.core.ids import Index, NodeId, Term
@@ -83,9 +80,7 @@ class Standing:
         """Of a node that is `removed`: the seat that its node id has all the same, for another data directory."""
         self.doubted = dependencies.doubted
         """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
-        self.fullness = Fullness.ROOMY
-        self.lacks_inodes: Callable[[], bool] = lambda: False
-        """Asks the disk why this node has no space."""
+        self.space = dependencies.space
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
         self.damage = dependencies.damage
@@ -173,7 +168,7 @@ class Standing:
 
     def shortage(self) -> tuple[str, str]:
         """For messages of a node without space: the state of its disk, and what helps."""
-        return ("has no inodes left", "free inodes") if self.lacks_inodes() else ("is full", "free space")
+        return ("has no inodes left", "free inodes") if self.space.lacks_inodes() else ("is full", "free space")
 
     @property
     def log_hangs(self) -> bool:

@@ -346,7 +346,7 @@ class ConsensusManager:
             self._logger.info("disk has space again: taking part once more")
             self.catch_up()
         elif had_space and not standing.has_space:
-            cause = "no inodes left" if standing.lacks_inodes() else "disk full"
+            cause = "no inodes left" if standing.space.lacks_inodes() else "disk full"
             text = f"{cause}: this node votes and appends nothing until there is space"
             self._logger.error(text, met_by=what)
 

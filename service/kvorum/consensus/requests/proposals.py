@@ -34,7 +34,7 @@ from kvorum.core.limits import (
     WAITING_PROPOSAL_BYTES_MAX,
 )
 from kvorum.core.machine import Proposed
-from kvorum.core.space import Reserve
+from kvorum.space.reserve import Reserve
 from kvorum.statemachine.expiry.overdue import NOT_YET
 
 if TYPE_CHECKING:
@@ -50,6 +50,7 @@ if TYPE_CHECKING:
     from kvorum.core.machine import Event
     from kvorum.core.operations import Applied
     from kvorum.core.ports import PendingWrite
+    from kvorum.space.plan import Plan
 
 UNCOMMITTED_BYTES_ROOM: Final = UNCOMMITTED_BYTES_MAX // 4
 """Large values count by bytes: beyond this, proposals wait although fewer than the outstanding bound are under way."""
@@ -126,10 +127,8 @@ class Proposals:
 
     over_quota = False
     """Whether this node, when it leads, refuses everything but deletes, locks and what the reserve takes."""
-    room_bytes = float("inf")
+    _writable_bytes = float("inf")
     """How many more bytes of writes the volumes can take for certain. Deletes and locks pass beyond that."""
-    look_at_space: Callable[[], None]
-    """Updates `room_bytes`; set by whoever sets that."""
     value_of: Callable[[bytes, bytes], bytes | None]
     """Reads the store by family and key, for the reserve."""
 
@@ -144,6 +143,7 @@ class Proposals:
         dependencies: Dependencies,
         *,
         tag_prefix: bytes,
+        plan_space: Callable[[], Plan],
         first_position: int = 0,
     ) -> None:
         """
@@ -158,6 +158,7 @@ class Proposals:
             settings: How long a write may wait for a leader that takes it, and how many may be undecided at once.
             dependencies: Loop and clocks.
             tag_prefix: Incarnation and boot nonce, as in every tag of this process.
+            plan_space: Makes a new plan for the disks. A burst could fill a small volume between two regular looks.
             first_position: Where the stream of forwards begins in each term. Safety: different for each process, or
                 a reply meant for the process before this one would refuse a write that was in fact proposed.
         """
@@ -172,6 +173,7 @@ class Proposals:
         self._flush_booked = False
         self.grouping = Grouping(dependencies.loop, dependencies.clock, self.flush)
         self._prefix = tag_prefix
+        self._plan_space = plan_space
         self._leader_wait_s = settings.leader_wait_s
         self._outstanding_max = settings.outstanding_max
         self._sequence = 0
@@ -284,14 +286,18 @@ class Proposals:
         self._resync = True
         return True
 
+    def follow(self, plan: Plan) -> None:
+        """Take only the writes for which this plan has space."""
+        self.over_quota, self._writable_bytes = plan.is_over_quota, plan.writable_bytes
+
     def _append(self, room: int) -> None:
-        if self._queue_bytes > self.room_bytes:
-            self.look_at_space()
-        room_bytes, when_full = (0, _QUOTA) if self.over_quota else (self.room_bytes, _VOLUME_FULL)
-        payloads, total, meets_overdue = self._take(room, room_bytes, when_full)
+        if self._queue_bytes > self._writable_bytes:
+            self.follow(self._plan_space())
+        writable_bytes, when_full = (0, _QUOTA) if self.over_quota else (self._writable_bytes, _VOLUME_FULL)
+        payloads, total, meets_overdue = self._take(room, writable_bytes, when_full)
         if payloads:
             self._queue_bytes -= total
-            self.room_bytes -= total
+            self._writable_bytes -= total
             if self.grouping.pause_s_per_byte:
                 self.grouping.pause_after(total)
             if self._clock() > self._timekeeper.clock_due:
@@ -302,7 +308,7 @@ class Proposals:
         if meets_overdue:
             self._delete_overdue(room)
 
-    def _take(self, room: int, room_bytes: float, when_full: Refusal) -> tuple[list[bytes], int, bool]:
+    def _take(self, room: int, writable_bytes: float, when_full: Refusal) -> tuple[list[bytes], int, bool]:
         """The next writes for the log, and their bytes; and whether the write behind them meets an overdue key."""
         queue, outstanding, term = self._queue, self._outstanding, self._sent_term
         payloads: list[bytes] = []
@@ -310,7 +316,7 @@ class Proposals:
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
-            if total + len(payload) > room_bytes and not self._passes_when_full(payload):
+            if total + len(payload) > writable_bytes and not self._passes_when_full(payload):
                 self._queue_bytes -= len(payload)
                 self._refuse(item, when_full)
                 continue

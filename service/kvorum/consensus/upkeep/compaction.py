@@ -81,10 +81,6 @@ class LogCutter:
         self._retain_bytes = retain_bytes
         self._erases_early = erases_early
         self.cut_total = 0
-        self.room_bytes = 0.0
-        """By how much the node's files may still grow."""
-        self.log_room_bytes = inf
-        """By how much the log may grow before that stops writes."""
         self.archived_index: Callable[[], Index | None] = lambda: None
         """Entries above it are kept for an archiver, within the byte bound."""
         self._segment_ended_at = -inf
@@ -97,8 +93,8 @@ class LogCutter:
         size = self._log.statistics().get("size_bytes", 0)
         bound = self._kept_for_followers(durable) if margin and size <= self._retain_bytes else durable
         bound = self._kept_for_archive(bound)
-        streamed = self._snapshots.needed_index
-        if streamed is not None and size <= max(STREAM_BYTES_FACTOR * self._retain_bytes, self.room_bytes):
+        streamed, plan = self._snapshots.needed_index, self._standing.space.plan
+        if streamed is not None and size <= max(STREAM_BYTES_FACTOR * self._retain_bytes, plan.log_for_snapshot_bytes):
             bound = min(bound, streamed)
         return self._cut_to(bound)
 
@@ -133,7 +129,8 @@ class LogCutter:
 
     def _kept_for_archive(self, bound: Index) -> Index:
         archived, size = self.archived_index(), self._log.statistics().get("size_bytes", 0)
-        if archived is None or size > self._retain_bytes or self.log_room_bytes < min(size, ARCHIVE_ROOM_BYTES):
+        lacks_space = self._standing.space.plan.log_for_archive_bytes < min(size, ARCHIVE_ROOM_BYTES)
+        if archived is None or size > self._retain_bytes or lacks_space:
             return bound
         return min(bound, archived)
 

@@ -8,7 +8,6 @@ Time alone makes them due too, for deleted values must not stay in the files for
 from __future__ import annotations
 
 import contextlib
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import UNMONITORED, DamageMonitor
@@ -19,6 +18,7 @@ if TYPE_CHECKING:
 
     from kvorum.consensus.base.settings import RetentionSettings
     from kvorum.core.ports import EngineFiles
+    from kvorum.space.watch import Space
     from kvorum.statemachine.executor import KvStoreExecutor
 
 MEBIBYTE: Final = 1024 * 1024
@@ -72,6 +72,7 @@ class Upkeep:
         settings: RetentionSettings,
         clock: Callable[[], float],
         flush: Callable[[], bool],
+        space: Space,
         head_start: float = 0.0,
         damage: DamageMonitor = UNMONITORED,
     ) -> None:
@@ -83,6 +84,7 @@ class Upkeep:
             settings: How long history and deleted values may stay.
             clock: Monotonic seconds.
             flush: Asks for the store to be flushed; False if that must be asked for again.
+            space: Has the plan for the disks.
             head_start: From 0 to 1. Nodes hold the same garbage, and should not all compact at once.
             damage: Hears of failed reads. Damage in a table stops the sweep.
         """
@@ -92,20 +94,15 @@ class Upkeep:
         self._settings = settings
         self._clock = clock
         self._flush = flush
+        self._space = space
         self._early = 1 - head_start / 8
         self._next_look = 0.0
         self._flush_due = self._asked = False
         self._swept_share = 0.0
         self.working = False
         """Whether the last tick has left work for the next one."""
-        self.room_bytes: float = inf
-        """By how much the store may grow until the quota is reached, or the disk is full."""
-        self.urgent = False
-        """The store has reached its quota: sweep whatever can be swept."""
         self.pause_s_per_byte = 0.0
         """How a leader has to pace the writes that it takes."""
-        self.scale = 1.0
-        """Below 1 on a small volume, where the store's levels are smaller by this factor."""
         self.sweeps_total = 0
 
     def tick(self, now: float) -> None:
@@ -125,7 +122,8 @@ class Upkeep:
             self._next_look = now + LOOK_S
             self._flush_due |= sweeper.take_new_clears()
             self._start_if_due()
-            excess_gib = max(0, self.files().unmerged_bytes / self.scale - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
+            unmerged_bytes = self.files().unmerged_bytes / self._space.plan.file_scale
+            excess_gib = max(0, unmerged_bytes - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
             self.pause_s_per_byte = excess_gib * PAUSE_S_PER_MIB_AND_GIB / MEBIBYTE
         if sweeper.active:
             self.working = self._sweep_for(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))
@@ -171,7 +169,7 @@ class Upkeep:
 
     def _start_if_due(self) -> None:
         sweeper = self._state.sweeper
-        if sweeper.active or not (self._asked or sweeper.due(urgent=self.urgent)):
+        if sweeper.active or not (self._asked or sweeper.due(urgent=self._space.plan.is_full)):
             return
         files = self.files()
         if not files.compacting and (self._asked or self._is_worth_it(files)):
@@ -181,13 +179,13 @@ class Upkeep:
             sweeper.start()
 
     def _is_worth_it(self, files: EngineFiles) -> bool:
-        sweeper = self._state.sweeper
-        pause_s = files.bytes / REWRITTEN_BYTES_PER_S if self.urgent else self.erase_pause_s()
+        sweeper, plan = self._state.sweeper, self._space.plan
+        pause_s = files.bytes / REWRITTEN_BYTES_PER_S if plan.is_full else self.erase_pause_s()
         if files.rested_s >= pause_s or sweeper.clears_due >= CLEARS_MAX:
             return True
         if sweeper.garbage.bytes < GARBAGE_BYTES_MIN:
             return False
-        half_of_room = max(GARBAGE_SHARE_MIN, self.room_bytes / 2 / max(1, files.bytes))
+        half_of_room = max(GARBAGE_SHARE_MIN, plan.store_may_grow_bytes / 2 / max(1, files.bytes))
         share = GARBAGE_SHARE if files.rested_s * BUSY_BYTES_PER_S >= files.bytes else GARBAGE_SHARE_BUSY
         return sweeper.garbage_share() >= min(share * self._early, half_of_room)
 

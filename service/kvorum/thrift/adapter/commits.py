@@ -18,8 +18,8 @@ from kvorum.core.operations import (
     MutationKind,
     merged,
 )
-from kvorum.core.space import RESERVE_PARTS
 from kvorum.security.accounts import Right
+from kvorum.space.reserve import RESERVE_PARTS
 from kvorum.thrift.adapter.contenders import contended
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit

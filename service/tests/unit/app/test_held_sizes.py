@@ -10,8 +10,9 @@ import pytest
 from kvorum.app.administration.reclaim import _tables_not_in_use
 from kvorum.app.reports import sizes
 from kvorum.core.engines import ENGINES
+from kvorum.space.plan import Plan
 from kvorum.storage.engines import open_engine
-from kvorum.storage.free_space import FreeSpace
+from kvorum.storage.free_space import DiskGauge
 from tests.support.tools import as_params
 from tests.support.waiting import until
 
@@ -27,8 +28,8 @@ def test_held_tables_count_as_free_space_until_and_after_their_release(name, tmp
         return SimpleNamespace(f_frsize=1, f_blocks=VOLUME_BYTES, f_bavail=VOLUME_BYTES - used)
 
     engine = open_engine(name, tmp_path)
-    space = FreeSpace(tmp_path, 0, statvfs)
-    node = SimpleNamespace(stores=SimpleNamespace(engine=engine), space=space, quota=SimpleNamespace(limit_bytes=0))
+    space = SimpleNamespace(gauge=DiskGauge(tmp_path, statvfs), plan=Plan())
+    node = SimpleNamespace(stores=SimpleNamespace(engine=engine), space=space)
     batch = engine.batch()
     batch.put(b"key", random.Random(1).randbytes(100_000))
     engine.write(batch)

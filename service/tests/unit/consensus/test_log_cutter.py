@@ -9,6 +9,8 @@ import pytest
 
 from kvorum.consensus.upkeep.compaction import FOLLOWER_MARGINS, STREAM_BYTES_FACTOR, LogCutter
 from kvorum.core.machine import LogCut, Role
+from kvorum.space.plan import Plan
+from kvorum.space.watch import Endless
 
 if TYPE_CHECKING:
     from kvorum.core.machine import Event
@@ -26,6 +28,7 @@ class Host:
         self.machine = SimpleNamespace(role=role, base_index=0, matches=lambda: matches)
         self.contacts = SimpleNamespace(greetings=frozenset(matches))
         self.snapshots = SimpleNamespace(needed_index=None)
+        self.space = Endless(Plan(log_for_snapshot_bytes=0))
         self.told: list[str] = []
         self.cutter = LogCutter(
             SimpleNamespace(statistics=lambda: {"size_bytes": size}, drop_before=self._dropped),
@@ -86,7 +89,7 @@ def test_cut_of_a_log_that_is_too_long_goes_to_the_durable_index() -> None:
 def test_log_is_kept_for_an_archiver_while_there_is_as_much_room_left(room: int, base: int) -> None:
     """A dead bucket must not fill a small volume."""
     host = Host(1000, {}, size=BYTES)
-    host.cutter.archived_index, host.cutter.log_room_bytes = lambda: 400, room
+    host.cutter.archived_index, host.space.plan = lambda: 400, Plan(log_for_archive_bytes=room)
     assert host.cutter.cut() == base
 
 
@@ -94,7 +97,7 @@ def test_log_is_kept_for_a_snapshot_while_there_is_as_much_room_left() -> None:
     """However long the transfer takes: else the follower would need the next snapshot, and the next."""
     for room, base in ((100 * BYTES, 400), (100 * BYTES - 1, 1000)):
         host = Host(1000, {1: 3}, size=100 * BYTES)
-        host.snapshots.needed_index, host.cutter.room_bytes = 400, room
+        host.snapshots.needed_index, host.space.plan = 400, Plan(log_for_snapshot_bytes=room)
         assert host.cutter.cut() == base
 
 

@@ -17,7 +17,9 @@ from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
 from kvorum.core.limits import ENTRY_BYTES_MAX, FORWARDED_BYTES_MAX
 from kvorum.core.operations import APPLIED, AtomicCommit, Mutation, MutationKind
-from kvorum.core.space import RESERVE_PARTS, STORE_COPIES
+from kvorum.space.plan import Plan
+from kvorum.space.reserve import RESERVE_PARTS
+from kvorum.space.usage import STORE_COPIES
 
 if TYPE_CHECKING:
     from kvorum.core.machine import Proposed
@@ -119,7 +121,7 @@ class FakeHost:
         return [frames.decode_forward_reply(data) for _, kind, data in sent if kind == frames.FORWARD_REPLY]
 
 
-def build(node_id: int = 0, *, first_position: int = 0) -> tuple[FakeHost, Proposals]:
+def build(node_id: int = 0, *, first_position: int = 0, plan: Plan | None = None) -> tuple[FakeHost, Proposals]:
     host = FakeHost(node_id)
     subject = Proposals(
         host,
@@ -130,6 +132,7 @@ def build(node_id: int = 0, *, first_position: int = 0) -> tuple[FakeHost, Propo
         host,
         host,
         tag_prefix=PREFIX,
+        plan_space=lambda: plan,
         first_position=first_position,
     )
     subject.value_of = lambda *_: None
@@ -668,9 +671,10 @@ def test_quota_refuses_what_sets_a_value_and_never_a_delete(*, forwarded: bool):
 @pytest.mark.parametrize("is_disk", [False, True], ids=["quota", "disk"])
 def test_each_part_of_the_reserve_leaves_room_for_the_next(*, is_disk: bool):
     """Beside their floors, results get half and acks another quarter. Sessions get the rest, and others nothing."""
-    host, subject = build()
+    full = Plan(is_over_quota=not is_disk, writable_bytes=0)
+    host, subject = build(plan=full)
     host.leader = 0
-    subject.over_quota, subject.room_bytes, subject.look_at_space = not is_disk, 0, lambda: None
+    subject.follow(full)
     body = encode_set(b"", b"k", bytes(100))
     subject.reserve.look(8 * STORE_COPIES * (TAG_BYTES + len(body)), 0, math.inf, is_in_use=True)
     taken = {}

@@ -13,6 +13,8 @@ from kvorum.consensus.upkeep.upkeep import Upkeep
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind
+from kvorum.space.plan import Plan
+from kvorum.space.watch import Endless
 from kvorum.statemachine.rows.layout import SWEEP_KEY
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.unit.statemachine.conftest import Store
@@ -25,6 +27,7 @@ class Node(Store):
     """A store of 16 MB that counts as large, whose watermark passes each write at once."""
 
     def __init__(self, path, value_bytes=1000):
+        self.space = Endless()
         super().__init__(RocksdictEngine.open(path))
         self.path, self.chance, self.now, self.flushes = path, random.Random(1), 0.0, 0
         self.reopen()
@@ -35,7 +38,7 @@ class Node(Store):
 
     def reopen(self):
         super().reopen()
-        self.upkeep = Upkeep(self.executor, RetentionSettings(), lambda: self.now, self.flush)
+        self.upkeep = Upkeep(self.executor, RetentionSettings(), lambda: self.now, self.flush, self.space)
 
     def restart(self):
         self.engine.close()
@@ -205,13 +208,13 @@ def test_less_garbage_is_enough_when_room_is_short_and_any_at_the_quota(node):
     """Garbage must not be what stops writes."""
     node.overwrite(range(800))
     assert node.settle() == 0
-    node.upkeep.room_bytes = 2_000_000
+    node.space.plan = Plan(store_may_grow_bytes=2_000_000)
     assert node.settle() == 1
 
     node.overwrite([7])
     node.rest(1)
     assert node.settle() == 0
-    node.upkeep.urgent = True
+    node.space.plan = Plan(store_may_grow_bytes=2_000_000, is_over_quota=True)
     assert node.settle() == 1
 
 

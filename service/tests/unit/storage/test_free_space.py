@@ -1,4 +1,4 @@
-"""The reserve: when a node has too little space, and when it has enough again."""
+"""What is measured of a node's disks."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.storage.free_space import FreeSpace
+from kvorum.storage.free_space import DiskGauge
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -29,45 +29,15 @@ class Volume:
         )
 
 
-def looks(space: FreeSpace, volume: Volume, *mebibytes: int) -> list[bool]:
-    """What is said while so much is free, one after the other."""
-    said = []
-    for free in mebibytes:
-        volume.free = free * MIB
-        said.append(space.look())
-    return said
-
-
-def test_reserve_has_hysteresis(tmp_path: Path) -> None:
-    """Below the reserve there is too little; only twice the reserve is enough again."""
+def test_directory_that_is_not_made_yet_is_measured_at_its_nearest_parent(tmp_path: Path) -> None:
+    """Only what the node's user may take counts as free."""
     volume = Volume(10_000 * MIB)
-    space = FreeSpace(tmp_path, 64 * MIB, volume.statvfs)  # type: ignore[arg-type]
+    volume.free = 7 * MIB
 
-    assert looks(space, volume, 65, 64, 63, 64, 100, 127, 128, 64, 10) == (
-        [True, True, False, False, False, False, True, True, False]
-    )
-    assert space.free_bytes == 10 * MIB
+    disk = DiskGauge(tmp_path / "not" / "made" / "yet", volume.statvfs).disks().store
 
-
-def test_small_volume_keeps_a_small_reserve(tmp_path: Path) -> None:
-    """A volume is never all reserve: a twentieth of it at most."""
-    volume = Volume(100 * MIB)
-    space = FreeSpace(tmp_path, 64 * MIB, volume.statvfs)  # type: ignore[arg-type]
-
-    assert looks(space, volume, 6, 4, 9, 10) == [True, False, False, True]
-    assert space.ample
-    assert looks(space, volume, 9) == [True]
-    assert not space.ample
-
-
-def test_no_reserve_is_always_enough_but_not_ample(tmp_path: Path) -> None:
-    """Without a reserve log and store alone say when the disk is full."""
-    volume = Volume(10_000 * MIB)
-    space = FreeSpace(tmp_path / "not" / "made" / "yet", 0, volume.statvfs)  # type: ignore[arg-type]
-
-    assert looks(space, volume, 1000, 0) == [True, True]
-    assert not space.ample
-    assert set(volume.asked) == {tmp_path}, "the nearest directory that exists"
+    assert (disk.free_bytes, disk.total_bytes) == (7 * MIB, 10_000 * MIB)
+    assert set(volume.asked) == {tmp_path}
 
 
 @pytest.mark.parametrize(
@@ -83,4 +53,4 @@ def test_inodes_are_named_only_if_they_are_the_cause(tmp_path, inodes, free_inod
         left = free_inodes if path.name == "log" else inodes
         return SimpleNamespace(f_frsize=MIB, f_bavail=free_mebibytes, f_files=inodes, f_favail=left)
 
-    assert FreeSpace(tmp_path, 0, statvfs).lacks_inodes() == is_cause
+    assert DiskGauge(tmp_path, statvfs).lacks_inodes() == is_cause

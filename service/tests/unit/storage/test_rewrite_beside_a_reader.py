@@ -4,6 +4,7 @@ import random
 from contextlib import closing
 from math import inf
 
+from kvorum.space.plan import Plan
 from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.support.waiting import until
@@ -11,7 +12,7 @@ from tests.support.waiting import until
 
 def test_rewrite_waits_for_the_reader_if_space_is_short(tmp_path):
     """All free space counts as headroom here. Without a reader, the rewrite may use it."""
-    chance, tuning = random.Random(0), EngineTuning(scale=1 / 1024, headroom_bytes=lambda: inf)
+    chance, tuning = random.Random(0), EngineTuning(scale=1 / 1024, space_plan=lambda: Plan(kept_free_bytes=inf))
     with closing(RocksdictEngine.open(tmp_path, tuning)) as engine:
         batch = engine.batch()
         for number in range(400):

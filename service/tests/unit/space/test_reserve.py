@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.core.codec import TAG_BYTES, encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
-from kvorum.core.space import RESERVE_PARTS, Reserve
+from kvorum.space.reserve import RESERVE_PARTS, Reserve
 
 WORK, ACKS, SESSIONS = (RESERVE_PARTS[name] for name in (b"work", b"acks", b"sessions"))
 FULL = 5000

@@ -1,19 +1,15 @@
-"""How full the volumes of a cluster are, and what follows for its writes (docs/design.md#full-disks)."""
+"""What a full store still takes from sessions and workers (docs/design.md#full-disks)."""
 
 from __future__ import annotations
 
-from enum import IntEnum
-from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, decode_operation
 from kvorum.core.operations import AtomicCommit, MutationKind
+from kvorum.space.usage import STORE_COPIES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
-
-STORE_COPIES: Final = 2
-"""The bytes in the store for each byte of a write: as the current value, and as history."""
+    from collections.abc import Callable
 
 _WORK: Final = 1
 _ACKS: Final = 2
@@ -27,15 +23,6 @@ _FLOORS: Final = {_WORK: 1 / 8, _ACKS: 1 / 8, _SESSIONS: 0.0}
 
 _KEPT_FROM: Final = {_WORK: 1 / 2, _ACKS: 1 / 4, _SESSIONS: 0.0}
 """The share of the reserve that a part above its floor must leave. So workers stop no login."""
-
-
-class Fullness(IntEnum):
-    """Of one node's volume. Nodes report it to each other; earlier releases always seem roomy."""
-
-    ROOMY = 0
-    NEARLY_FULL = 1
-    FULL = 2
-    """Only the headroom is left."""
 
 
 class Reserve:
@@ -136,19 +123,3 @@ def _freed_by(commit: AtomicCommit, value_of: Callable[[bytes, bytes], bytes | N
         if freed_bytes >= enough_bytes:
             break
     return max(0, freed_bytes)
-
-
-def writable_bytes(own: Fullness, own_bytes: float, others: Iterable[Fullness], quorum: int) -> float:
-    """
-    The bytes of writes that a leader may take. The roomiest quorum decides, so that one full volume stops no cluster.
-
-    Args:
-        own: Of the leader's volume.
-        own_bytes: What fits there. Replicas grow equally, and the reports of the others come too late for a burst.
-        others: Of the other voters that the leader can reach.
-        quorum: How many voters a commit needs.
-    """
-    deciding = sorted((own, *others))[:quorum][-1]
-    if deciding == Fullness.FULL:
-        return 0
-    return inf if deciding == Fullness.ROOMY < own else own_bytes

@@ -1,0 +1,232 @@
+"""
+Turns the usage of a node's disks into a plan. `plan` is a pure function.
+
+An example in MiB: a disk of 400 holds a store of 200 and a log of 40, so 160 are free. There is no quota.
+
+1. The *capacity* is the node's own files plus the free space: 400. Other programs' files are no part of it.
+2. The *headroom* is a quarter of the capacity: 100. Deletes, expiry and compactions live on the headroom.
+3. So the files may grow by 60. That is less than one headroom, so the node reports that it is nearly full.
+4. Each byte of a write takes three on the disk, so writes of 20 fit. The last write may exceed that by 6.25.
+5. At 100 free, the node is full: it refuses ordinary writes, and sweeps any garbage.
+6. Below 50 free, the node trims its log without regard for followers that lag.
+7. Below 20 free, which is a twentieth of the disk, the node withdraws from the cluster.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import inf
+from typing import Final, NamedTuple
+
+from kvorum.core.ports import EngineFiles
+from kvorum.space.merges import MEBIBYTE, MERGE_MARGIN, kept_for_merge
+from kvorum.space.usage import STORE_COPIES, Disk, Disks, Fullness, Limits, Usage
+
+HEADROOM_SHARE: Final = 0.25
+HEADROOM_BYTES_MAX: Final = 1024 * MEBIBYTE
+"""Enough for the largest compaction of a store with the default sizes."""
+
+HEADROOM_MIN_FREES: Final = 4
+"""Beside other files, a quarter of the capacity can be less than a node needs to return after it has withdrawn."""
+
+COPIES: Final = 1 + STORE_COPIES
+"""The bytes on the disk for each byte of a write: in the log, and in the store as the current value and as history."""
+
+SLACK_PARTS: Final = 16
+"""The last write may take one part in so many of the headroom. As much must come back before the next one is taken."""
+
+RESERVE_SHARE: Final = 1 / 8
+"""So much of the headroom may go to sessions and workers (`reserve.Reserve`)."""
+
+QUOTA_RESERVE_SHARE: Final = 0.1
+QUOTA_RESERVE_BYTES_MIN: Final = 8 * MEBIBYTE
+"""The reserve for sessions and workers is at most this share of a quota, unless that is less than these bytes."""
+
+RETURN_MIN_FREES: Final = 2
+"""A node that has withdrawn returns at so many times the minimum: it should not switch back and forth."""
+
+AMPLE_BYTES: Final = 128 * MEBIBYTE
+AMPLE_PARTS: Final = 10
+"""With this much free space (one part in this many of a small volume), nothing should still be waiting for space."""
+
+_NO_STORE: Final = EngineFiles(0, 0.0)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What a node may do until its next look at the disks. The defaults are those of disks without an end."""
+
+    fullness: Fullness = Fullness.ROOMY
+    """Of this node's store; the peers hear of it."""
+    writable_bytes: float = inf
+    """Of the ordinary writes that the disks of a quorum take for certain."""
+    quota_bytes: int = 0
+    """The quota in force; 0 means none. The leader's quota decides for the cluster, because replicas grow equally."""
+    is_over_quota: bool = False
+
+    store_may_grow_bytes: float = inf
+    """Until the store is full. The less is left, the less garbage is worth a sweep."""
+    next_store_may_take_bytes: float = inf
+    """What a rebuild may write beside the present store. The quota does not count that."""
+    log_for_archive_bytes: float = inf
+    """By how much the log may grow for an archiver that lags."""
+    log_for_snapshot_bytes: float = inf
+    """How long the log may get for a follower that draws a snapshot."""
+    must_trim_log: bool = False
+    must_withdraw: bool = False
+    is_ample: bool = True
+    """Whether the store's disk is far from full."""
+
+    reserve_bytes: float = RESERVE_SHARE * HEADROOM_BYTES_MAX
+    """What a full store still takes from sessions and workers."""
+    reserve_may_take_bytes: float = inf
+    """What the disk can give to the reserve at most: the first half of the headroom."""
+    stored_bytes: int = 0
+    """Of the store, with what is not in its files yet. The reserve counts the growth of this size."""
+
+    kept_free_bytes: float = 0.0
+    """With less free space, the node refuses writes. A compaction may use this space only if it frees its input."""
+    replay_bytes: int = 0
+    """Free space that the replay of the log may still take. A compaction must not count on it."""
+    file_scale: float = 1.0
+    """Below 1 on a small volume, where the store's files and levels are smaller by this factor."""
+    capacity_bytes: int = 0
+    """Of the store's disk, for the next plan."""
+
+    @property
+    def full_by(self) -> str | None:
+        """The limit for which ordinary writes are refused: ``quota``, ``disk`` or None."""
+        if self.is_over_quota:
+            return "quota"
+        return "disk" if self.writable_bytes <= 0 else None
+
+    @property
+    def is_full(self) -> bool:
+        """Whether ordinary writes are refused. Any garbage is then worth a sweep."""
+        return self.full_by is not None
+
+
+class _Headroom(NamedTuple):
+    """How one disk stands with its headroom. The defaults are those of a node that keeps none."""
+
+    capacity_bytes: int = 0
+    size_bytes: float = HEADROOM_BYTES_MAX
+    kept_free_bytes: float = 0.0
+    until_full_bytes: float = inf
+    until_used_up_bytes: float = inf
+    until_merge_lacks_bytes: float = inf
+    is_used_up: bool = False
+    """Less than half of the headroom is free, or too little for a merge."""
+
+
+def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
+    """The plan that follows ``last``. A few decisions depend on the last plan, so that they don't flap."""
+    headrooms = {disk: _headroom(limits, disk, disks, usage, last) for disk in set(disks)}
+    may_grow = {
+        disk: min(disk.free_bytes - limits.min_free_bytes, headroom.until_full_bytes)
+        for disk, headroom in headrooms.items()
+    }
+    headroom, shares_disk = headrooms[disks.store], disks.log == disks.store
+    fullness = _fullness(headroom, last.fullness)
+    quota_bytes = _quota(limits, disks.store, usage.log_bytes if shares_disk else 0)
+    until_quota_bytes = quota_bytes - usage.store.bytes if quota_bytes else inf
+    store_may_grow_bytes = min(may_grow[disks.store], until_quota_bytes)
+    must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in headrooms)
+    return Plan(
+        fullness=fullness,
+        writable_bytes=_writable_bytes(headroom, fullness, usage),
+        quota_bytes=quota_bytes,
+        is_over_quota=until_quota_bytes <= 0,
+        store_may_grow_bytes=store_may_grow_bytes,
+        next_store_may_take_bytes=may_grow[disks.next_store],
+        log_for_archive_bytes=min(may_grow[disks.log], _until_share(limits, disks, usage)),
+        log_for_snapshot_bytes=store_may_grow_bytes if shares_disk else may_grow[disks.log],
+        must_trim_log=headrooms[disks.log].is_used_up,
+        must_withdraw=must_withdraw,
+        is_ample=not must_withdraw and _is_ample(disks.store),
+        reserve_bytes=_reserve_bytes(headroom, quota_bytes),
+        reserve_may_take_bytes=headroom.until_used_up_bytes,
+        stored_bytes=usage.store.bytes + usage.store.unflushed_bytes + STORE_COPIES * usage.uncommitted_bytes,
+        kept_free_bytes=headroom.kept_free_bytes,
+        replay_bytes=0 if usage.has_replayed else last.replay_bytes,
+        file_scale=last.file_scale,
+        capacity_bytes=headroom.capacity_bytes,
+    )
+
+
+def lacks_space(limits: Limits, disk: Disk, *, has_lacked: bool = False) -> bool:
+    """Whether a node must stay out of its cluster for this disk."""
+    return disk.free_bytes < limits.min_free_on(disk) * (RETURN_MIN_FREES if has_lacked else 1)
+
+
+def _is_ample(disk: Disk) -> bool:
+    return disk.free_bytes >= min(AMPLE_BYTES, disk.total_bytes // AMPLE_PARTS)
+
+
+def _headroom(limits: Limits, disk: Disk, disks: Disks, usage: Usage, last: Plan) -> _Headroom:
+    """Counts only the files that lie on this disk."""
+    if not limits.keeps_headroom:
+        return _Headroom()
+    store = usage.store if disk == disks.store else _NO_STORE
+    own_bytes = store.bytes + (usage.log_bytes if disk == disks.log else 0)
+    # Unfinished files are neither free nor part of the store.
+    capacity_bytes = max(disk.free_bytes + own_bytes, last.capacity_bytes if store.is_writing else 0)
+    size_bytes = _headroom_size(limits, disk, capacity_bytes)
+    merge_bytes = kept_for_merge(store, usage.uncommitted_bytes)
+    full_at, used_up_at = max(size_bytes, merge_bytes), max(size_bytes / 2, merge_bytes)
+    unclaimed_bytes = capacity_bytes - own_bytes - store.unflushed_bytes - COPIES * usage.uncommitted_bytes
+    return _Headroom(
+        capacity_bytes=capacity_bytes,
+        size_bytes=size_bytes,
+        kept_free_bytes=full_at + store.unflushed_bytes,
+        until_full_bytes=unclaimed_bytes - full_at,
+        until_used_up_bytes=unclaimed_bytes - used_up_at,
+        until_merge_lacks_bytes=unclaimed_bytes - merge_bytes,
+        is_used_up=disk.free_bytes < used_up_at,
+    )
+
+
+def _headroom_size(limits: Limits, disk: Disk, capacity_bytes: int) -> float:
+    if limits.volume_share:
+        return min(capacity_bytes * (1 - limits.volume_share), HEADROOM_BYTES_MAX)
+    return max(min(capacity_bytes * HEADROOM_SHARE, HEADROOM_BYTES_MAX), HEADROOM_MIN_FREES * limits.min_free_on(disk))
+
+
+def _fullness(headroom: _Headroom, last: Fullness) -> Fullness:
+    if headroom.until_full_bytes <= (headroom.size_bytes / SLACK_PARTS if last == Fullness.FULL else 0):
+        return Fullness.FULL
+    return Fullness.NEARLY_FULL if headroom.until_full_bytes < headroom.size_bytes else Fullness.ROOMY
+
+
+def _writable_bytes(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
+    """The roomiest quorum decides, so that one full volume stops no cluster."""
+    deciding = sorted((own, *usage.peers))[: usage.quorum][-1]
+    if deciding == Fullness.ROOMY < own:
+        return inf
+    if Fullness.FULL in (deciding, own):
+        return 0
+    # Replicas grow equally, and the reports of the peers come too late for a burst. So this node's disk stands for all.
+    until_full = headroom.until_full_bytes / COPIES + headroom.size_bytes / SLACK_PARTS
+    with_their_merge = headroom.until_merge_lacks_bytes / (COPIES + MERGE_MARGIN * STORE_COPIES)
+    return min(until_full, with_their_merge)
+
+
+def _quota(limits: Limits, disk: Disk, log_bytes: int) -> int:
+    return min(filter(None, (limits.quota_bytes, _share_for_store(limits, disk, log_bytes))), default=0)
+
+
+def _share_for_store(limits: Limits, disk: Disk, log_bytes: int) -> int:
+    """0 without a share. On a small volume the log takes a large part of the space, and deletes do not shorten it."""
+    return max(1, int(limits.volume_share * disk.total_bytes) - log_bytes) if limits.volume_share else 0
+
+
+def _until_share(limits: Limits, disks: Disks, usage: Usage) -> float:
+    """By how much the log may grow until the store is at its quota. A quota in bytes is about the store alone."""
+    if not limits.volume_share or disks.log != disks.store:
+        return inf
+    return _share_for_store(limits, disks.store, usage.log_bytes) - usage.store.bytes
+
+
+def _reserve_bytes(headroom: _Headroom, quota_bytes: int) -> float:
+    of_quota = max(QUOTA_RESERVE_SHARE * quota_bytes, QUOTA_RESERVE_BYTES_MIN) if quota_bytes else inf
+    return min(RESERVE_SHARE * headroom.size_bytes, of_quota)
