@@ -11,18 +11,21 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.sickness.judge import PATIENCE_S
+from kvorum_client._base.times import SUSPECT_S
 from kvorum_sim import flood, sicknesses
 from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import is_upgraded, restart
+from kvorum_sim.sick_programs import Programs
 from kvorum_sim.sockets import SERVICE
 from kvorum_sim.timed import BUSY_PAUSE_S, CALM_PAUSE_S, TimedClient
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Iterable
 
     from kvorum.core.ids import NodeId
     from kvorum.core.status import NodeReport
+    from kvorum_sim.timed import Wait
     from kvorum_sim.world import World
 
 KINDS: Final = (
@@ -48,6 +51,12 @@ NOTICED_S: Final = dict.fromkeys(sicknesses.ALL, 2.0) | dict.fromkeys(sicknesses
 """After this time the sick node has stepped aside, and calls and events are quick again."""
 QUICK_S: Final = 0.09
 """Less than a write through a sick node takes."""
+NEW_CLIENT_S: Final = 3.0
+"""Of a new client whose first dials meet a silent node: its connect timeout, and a few more dials."""
+FOLLOW_S: Final = 0.15
+"""A lock's waiter that dials a silent leader has the lock so soon after the election, if that took the usual time."""
+USUAL_ELECTION_S: Final = 0.9
+"""After a later election, the waiter's dial may wait out its connect timeout."""
 RETURN_S: Final = 120.0
 """A node that has recovered is back within this time."""
 LOOK_S: Final = 0.1
@@ -68,6 +77,8 @@ class Story:
         self._episode = ""
         self._may_step_aside: Collection[NodeId] = ()
         self._limits: list[tuple[str, float, float, float]] = []
+        self._program_limits: list[tuple[str, list[Wait], float]] = []
+        """An episode, the waits of its programs, and their limit."""
         self._over = False
 
     async def play(self) -> str:
@@ -124,6 +135,11 @@ class Story:
 
     async def _minority(self, nodes: list[NodeId], sickness: str) -> None:
         """Leadership leaves the sick nodes once, and calls are soon as quick as before."""
+        programs = Programs(self._world, nodes[0])
+        await asyncio.gather(programs.run(), self._sicken_minority(nodes, sickness, programs))
+
+    async def _sicken_minority(self, nodes: list[NodeId], sickness: str, programs: Programs) -> None:
+        await programs.ready.wait()
         world, began, elections = self._world, self._world.now(), self._world.elections
         pause_s = LONG_PAUSE_S if sickness in sicknesses.SILENT else PAUSE_S
         if sickness == "slow links" and len(nodes) > 1:
@@ -140,12 +156,30 @@ class Story:
                 world.probes[Probe.STEPPED_ASIDE] += 1
 
         served = [self._still_serves(nodes[0])] if sickness in sicknesses.SLOW else []
-        await asyncio.gather(self._suffer(nodes, sickness, SICK_S), judge(), *served)
-        ended = world.now()
+        followed = [self._waiter_follows(nodes[0], programs)] if moves and sickness in sicknesses.ABSENT else []
+        await asyncio.gather(self._suffer(nodes, sickness, SICK_S), judge(), *served, *followed)
+        ended, programs.stopping = world.now(), True
+        self._program_limits += [
+            (self._episode, programs.first_reads, NEW_CLIENT_S if sickness in sicknesses.ABSENT else pause_s),
+            (self._episode, programs.hand_overs, pause_s + FOLLOW_S),
+        ]
         await self._recover()
         self._limit_waits(began - pause_s, world.now(), pause_s)
         self._limit_waits(began + NOTICED_S[sickness], ended, QUICK_S)
         self._limit_elections(elections, moves)
+
+    async def _waiter_follows(self, former: NodeId, programs: Programs) -> None:
+        """The lock is free already, so the hand-over takes hardly longer than the election."""
+        world, began = self._world, self._world.now()
+
+        def is_replaced() -> bool:
+            return (leader := world.leader()) is not None and leader.node_id != former
+
+        await world.until(is_replaced, within_s=SICK_S, what="another leader")
+        if world.now() - began <= USUAL_ELECTION_S:
+            # A client begins to ask only after `SUSPECT_S`.
+            await asyncio.sleep(max(0, began + SUSPECT_S - world.now()) + FOLLOW_S)
+            self._require(bool(programs.hand_overs), f"the waiter lacks the free lock {FOLLOW_S} s after the election")
 
     async def _still_serves(self, node_id: NodeId) -> None:
         """A slow node serves a client that can reach no other node, and one that never retries."""
@@ -293,12 +327,15 @@ class Story:
     def _judge_waits(self) -> None:
         waits = [wait for client in self._clients for wait in client.waits]
         for episode, since, until, seconds in self._limits:
-            for wait in waits:
-                if since <= wait.begun <= until and wait.seconds > seconds:
-                    at = wait.begun - self._world.loop.start
-                    self._world.violated(
-                        f"{episode}: {wait.what} at {at:.3f} s took {wait.seconds:.3f} s, not {seconds}"
-                    )
+            self._judge_each(episode, (wait for wait in waits if since <= wait.begun <= until), seconds)
+        for limit in self._program_limits:
+            self._judge_each(*limit)
+
+    def _judge_each(self, episode: str, waits: Iterable[Wait], seconds: float) -> None:
+        for wait in waits:
+            if wait.seconds > seconds:
+                at = wait.begun - self._world.loop.start
+                self._world.violated(f"{episode}: {wait.what} at {at:.3f} s took {wait.seconds:.3f} s, not {seconds}")
 
     def _limit_elections(self, before: int, most: int) -> None:
         moves = self._world.elections - before

@@ -122,4 +122,7 @@ async def _without_power(world: World, node_id: NodeId, seconds: float) -> None:
 SILENT: Final[dict[str, Sickness]] = {"cut from peers": _cut_from_peers, "frozen": _frozen, "no power": _without_power}
 """With these a node falls silent, and only a timeout shows that."""
 
+ABSENT: Final = ("frozen", "no power")
+"""With these of them, clients get no answer either."""
+
 ALL: Final = SLOW | STUCK | SILENT

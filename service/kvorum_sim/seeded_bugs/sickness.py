@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvorum_sim.seeded_bugs.mutation import Bug, edit
+from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _JUDGE: Final = "consensus.sickness.judge:Judge"
+_HISTORIES: Final = "sim/test_sick_histories.py"
 
 BUGS: Final = (
     Bug(
@@ -57,5 +58,25 @@ BUGS: Final = (
         "A node lets every write into the log, so renewals wait until all of them are applied.",
         (edit("thrift.admission:Admission.write", ("self._load < self.window.size", "True")),),
         kinds=("flood",),
+    ),
+    Bug(
+        "new client rests at a silent node",
+        0,
+        "After its first dials have met a silent node behind a balancer, a new client waits seconds before the next.",
+        (
+            Edit(
+                "kvorum_client._connections.pool:NodePool._open_another",
+                (("not isinstance(problem, TimeoutError) or", "True or"),),
+            ),
+            Edit("kvorum_client._connections.dialling:Dial.has_reached", ((" and not self.is_open", ""),)),
+        ),
+        tests=(f"{_HISTORIES}::test_new_clients_and_a_waiter_pass_a_frozen_leader",),
+    ),
+    Bug(
+        "waiter goes on dialling a frozen leader",
+        0,
+        "A dial notices late that the client has given it up, so a lock's hand-over takes longer than the failover.",
+        (Edit("kvorum_client._connections.dialling:Dialler.leave", (("given_up.cancel()", "pass"),)),),
+        tests=(f"{_HISTORIES}::test_new_clients_and_a_waiter_pass_a_frozen_leader",),
     ),
 )

@@ -8,6 +8,7 @@ from kvorum_sim.seeded_bugs.sickness import BUGS
 
 THREE_NODES, FIVE_NODES = 2, 1
 """Seeds."""
+FROZEN_SEEDS = range(6)
 FINDINGS = {
     "sick leader stays": "no healthy node leads",
     "sick node aside without a healthy majority": "stays aside although it is needed",
@@ -47,6 +48,35 @@ def test_healthy_node_stays_beside_a_peer_with_slow_links(seed, monkeypatch):
     """That peer's news are old, and it belongs to the swiftest quorum only while the others are gone."""
     monkeypatch.setattr(sick_nodes.Story, "_draw", lambda *_: "slow links")
     assert_clean(seed, "last nodes", "raft")
+
+
+@pytest.fixture
+def frozen(monkeypatch):
+    monkeypatch.setattr(sick_nodes.Story, "_draw", lambda *_: "frozen")
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("frozen")
+@pytest.mark.parametrize("seed", FROZEN_SEEDS)
+def test_new_clients_and_a_waiter_pass_a_frozen_leader(seed):
+    """The seeds vary the time of the election, and the number of unlucky dials."""
+    assert_clean(seed, "sick leader", "raft")
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("frozen")
+@pytest.mark.parametrize(
+    ("name", "finding"),
+    [
+        ("new client rests at a silent node", "the first read of a new client"),
+        ("waiter goes on dialling a frozen leader", "the waiter lacks the free lock"),
+    ],
+)
+def test_bug_of_the_client_is_noticed_by_the_program_that_is_meant(name, finding):
+    """Some history shows the bug, and says what is wrong."""
+    (bug,) = (bug for bug in BUGS if bug.name == name)
+    with bug.seeded():
+        assert any(finding in examine(seed, ("sick leader",)).reason for seed in FROZEN_SEEDS)
 
 
 def test_share_of_seeds_with_sick_nodes():
