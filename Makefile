@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-extended test-all release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart large-store figures guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help help-all install demo tour tour-delete quick test test-rest test-extended test-all release-trials release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart large-store figures guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -23,7 +23,7 @@ PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(BIN)/python,$(BIN)/python
 
 NEED_C = command -v cc >/dev/null || { echo "this compiles its load generator: install a C compiler (Debian: apt install gcc libc6-dev)" >&2; exit 1; }
 
-# A line with ##@ begins a group of make help, and the text after a target's ## describes the target.
+# A line with ##@ begins a group of make help-all, and the text after a target's ## describes the target.
 ##@ Start here
 
 # The demo needs only the server. It uses the whole environment if that exists, or if another goal may be building it.
@@ -60,8 +60,14 @@ check: $(READY) ## check format, lint, types, imports and house rules; changes n
 
 ##@ The checkout
 
-help: ## list these commands
-	@awk -F ':.*## ' '/^##@ /{print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## /{printf "  make %-18s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+DESCRIBE = printf "  make %-18s %s\n", $$1, $$2
+EVERYDAY := demo tour install quick fix check test test-all sim docs clean help-all
+
+help: ## list the commands for every day
+	@for target in $(EVERYDAY); do awk -F ':.*## ' "/^$$target:.*## /"'{$(DESCRIBE)}' $(MAKEFILE_LIST); done
+
+help-all: ## list all commands: more tests, benchmarks, campaigns, and the checks of a release
+	@awk -F ':.*## ' '/^##@ /{print gap substr($$0, 5); gap = "\n"} /^[a-z0-9-]+:.*## /{$(DESCRIBE)}' $(MAKEFILE_LIST)
 
 install: $(READY) ## install everything into .venv
 
@@ -89,8 +95,20 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 	@$(BIN)/coverage combine --quiet
 	@echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"
 
-release-check: ## run CI and the checks that are too long for CI; PARTS=--status
-	@.ci/release $(PARTS)
+##@ Before a release; docs/testing.md describes the parts
+
+RELEASE_TRIALS := sick fleet large-store teeth abuse celery-suite website
+RELEASE_CHECKS := frameworks django celery check test rest raft paxos crash \
+	extended previous newest newest-rest oldest oldest-rest languages prices power kubernetes
+# The caller's options must not narrow a part.
+RUN_WHOLE = unset MAKEFLAGS PYTEST_ADDOPTS TESTS TEETH ALGORITHM RELEASE PRODUCT PRICES CELERY_SUITE "$${!SIM_@}" "$${!CRASH_@}" "$${!ABUSE_@}"; \
+	GNUMAKEFLAGS=--no-print-directory .ci/run
+
+release-trials: ## run the trials on the clock; a missed time is only reported; PARTS=sick
+	@$(RUN_WHOLE) $(or $(PARTS),$(RELEASE_TRIALS))
+
+release-check: ## run CI, and the checks that are too long for CI; PARTS="crash power"
+	@$(RUN_WHOLE) $(or $(PARTS),$(RELEASE_CHECKS))
 
 ##@ Tests with other libraries, languages and releases
 
@@ -148,9 +166,11 @@ celery: install-celery ## test Celery's broker and result back end, with real wo
 # These tests mostly wait, so more processes than cores run them.
 SHARDS ?= 6
 CELERY_SUITE ?= $(patsubst %,t/integration/test_%.py,tasks canvas inspect)
+# With --report-times, a test that only ran out of time beside a busy worker is no failure.
+CELERY_TIMES ?=
 
 celery-suite: $(CELERY)/source/.ready ## run Celery's own integration tests on kvorum; needs redis-server; TESTS=--on-redis
-	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks/celery ../bin/pytest -p celery_suite -p celery.contrib.pytest -p no:asyncio -p no:randomly --numprocesses=$(SHARDS) --dist=worksteal -o xfail_strict=false -rfE --tb=short --disable-warnings $(CELERY_SUITE) $(TESTS)
+	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks/celery:$(CURDIR)/e2e/celery_trial ../bin/pytest -p celery_suite -p celery_times -p celery.contrib.pytest -p no:asyncio -p no:randomly --numprocesses=$(SHARDS) --dist=worksteal -o xfail_strict=false -rfE --tb=short --disable-warnings $(CELERY_SUITE) $(CELERY_TIMES) $(TESTS)
 
 # Only Celery's source package has its tests. Many skip themselves unless the back end is Redis, where they keep notes.
 # Two give the worker only 10 ms to write its log, and test_scheduled gives it no time to take a task.

@@ -22,12 +22,12 @@ from typing import TYPE_CHECKING, Final
 
 from abuse import flood, openings, parser
 from abuse.attacks import ATTACKS
-from abuse.harness import Cluster, judge, time_calls
+from abuse.harness import Cluster, Missed, judge, outcome, time_calls
 from abuse.inputs import BLOCK
 from kvorum_sim.campaign import commit
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from abuse.harness import Attack
 
@@ -119,7 +119,7 @@ def through_closed_doors(seed: int, inputs: int) -> list[str]:
 
 def _joined(way: str, inputs: int, began: float, found: Iterable[list[str]]) -> list[str]:
     problems = [problem for block in found for problem in block]
-    say(f"{'FAILED' if problems else 'ok    '}  {inputs} inputs {way} in {time.monotonic() - began:.0f} s")
+    say(f"{outcome(problems)}  {inputs} inputs {way} in {time.monotonic() - began:.0f} s")
     return problems
 
 
@@ -127,7 +127,21 @@ def play(attack: Attack, seconds: float) -> list[str]:
     """Play an attack once; what went wrong."""
     verdict = judge(attack, seconds)
     say(verdict)
-    return [f"{attack.name}: {problem}" for problem in verdict.problems]
+    return verdict.problems
+
+
+def conclude(found: Mapping[str, list[str]], *, report_times: bool) -> list[str]:
+    """Print the problems of each part; returns those that fail the run."""
+    failures, missed = [], []
+    for part, problems in found.items():
+        for problem in problems:
+            is_forgiven = report_times and isinstance(problem, Missed)
+            (missed if is_forgiven else failures).append(f"{part}: {problem}")
+    for line in missed:
+        say(f"MISSED  {line}")
+    for line in failures[:SHOWN]:
+        say(f"FAILED  {line}")
+    return failures
 
 
 def main() -> None:
@@ -138,6 +152,7 @@ def main() -> None:
     options.add_argument("--seconds", type=float, default=4.0, help="length of each attack")
     options.add_argument("--only", default="", help="parts whose names hold this: parser, sockets, or an attack's name")
     options.add_argument("--json", type=Path, help="write a report here")
+    options.add_argument("--report-times", action="store_true", help="an election or a slow recovery fails nothing")
     taken = options.parse_args()
     seed = taken.seed if taken.seed is not None else int.from_bytes(os.urandom(4))
     parser_inputs, socket_inputs = int(PARSER_INPUTS * taken.scale), int(SOCKET_INPUTS * taken.scale)
@@ -155,9 +170,7 @@ def main() -> None:
     chosen = {name: part for name, part in parts.items() if taken.only in name}
     if not chosen:
         options.error(f"no part's name contains {taken.only!r}")
-    problems = [problem for part in chosen.values() for problem in part()]
-    for problem in problems[:SHOWN]:
-        say(f"FAILED  {problem}")
+    problems = conclude({name: part() for name, part in chosen.items()}, report_times=taken.report_times)
     minutes = round((time.monotonic() - began) / 60, 2)
     summary = f"{', '.join(chosen)}; seed {seed}"
     if taken.json:

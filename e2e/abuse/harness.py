@@ -22,7 +22,7 @@ from kvorum.testing import LocalCluster, LocalNode, wait_for
 from kvorum_client._connections.wire import MessageScanner, Method
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Sequence
     from multiprocessing.sharedctypes import Synchronized
     from types import TracebackType
 
@@ -43,6 +43,23 @@ DIGEST_S: Final = 4.0
 SETTLED_S: Final = 0.1
 SETTLE_S_MAX: Final = 30.0
 """A cluster has settled when calls take no longer than the former again; it must within the latter after an attack."""
+
+
+class Missed(str):
+    """A problem that a slow machine alone can cause. `--report-times` forgives it."""
+
+    __slots__ = ()
+
+
+def faults(problems: Iterable[str]) -> list[str]:
+    """The problems that are no missed times."""
+    return [problem for problem in problems if not isinstance(problem, Missed)]
+
+
+def outcome(problems: Sequence[str]) -> str:
+    """The first word of a part's line."""
+    return "FAILED" if faults(problems) else "slow  " if problems else "ok    "
+
 
 # --- the client contract -------------------------------------------------------------------------------------------
 
@@ -188,7 +205,7 @@ class Cluster:
             elif "Traceback" in (text := node.text):
                 found.append(f"node {node.node_id} found a defect:\n{text[text.index('Traceback') :][:2000]}")
         if not found and (elections := self._nodes.nodes[0].status()["term"] - self._term):
-            found.append(f"{elections} elections")
+            found.append(Missed(f"{elections} elections"))
         if max(self.growth_mib) > GROWTH_MIB_MAX:
             found.append(f"more than {GROWTH_MIB_MAX:g} MiB of memory")
         return found
@@ -277,7 +294,7 @@ class Verdict:
     problems: list[str]
 
     def __str__(self) -> str:
-        return "\n    ".join([("FAILED  " if self.problems else "ok      ") + self.text, *self.problems])
+        return "\n    ".join([f"{outcome(self.problems)}  {self.text}", *self.problems])
 
 
 def judge(attack: Attack, seconds: float) -> Verdict:
@@ -292,7 +309,7 @@ def judge(attack: Attack, seconds: float) -> Verdict:
         with _crowd(attack.client, attack.clients, target) as sent:
             attacked = asyncio.run(time_calls(target, within(seconds), cluster.look))
             requests = sent.value
-        if problems := cluster.problems():
+        if faults(problems := cluster.problems()):
             return Verdict(f"{attack.name}: {requests} requests; memory + {cluster.growth}", problems)
         settled_s = asyncio.run(_settle(target))
         interval_s = attack.clients * seconds / max(1, requests)
@@ -312,7 +329,7 @@ def judge(attack: Attack, seconds: float) -> Verdict:
     if attacked.failed:
         problems.append(f"{attacked.failed} calls of a healthy client failed")
     if settled_s >= SETTLE_S_MAX:
-        problems.append(f"calls are still slow {SETTLE_S_MAX:g} s later")
+        problems.append(Missed(f"calls are still slow {SETTLE_S_MAX:g} s later"))
     text = (
         f"{attack.name}: {requests} requests; p99 of a healthy client {attacked.p99_ms:.1f} ms, beside harmless "
         f"requests {calm.p99_ms:.1f} ms; memory + {cluster.growth}"

@@ -34,6 +34,7 @@ ROWS: Final = {
 def add_options(parser: Parser) -> None:
     """Which rows, how large and how long."""
     parser.add_argument("--only", nargs="+", default=["*"], metavar="PATTERN", help="rows")
+    parser.report_times()
     parser.number("--scale", 1.0, "multiplies the numbers of programs, watches and workers")
     parser.number("--seconds", 10.0, "of a window; a row measures for up to eleven windows")
     parser.epilog = "rows:\n" + "\n".join(f"  {name:<17}{row.__doc__}" for name, row in ROWS.items())
@@ -46,11 +47,11 @@ def _run_row(harness: Harness, name: str) -> None:
         harness.figures[name] = row.figures
         row.callback(shutil.rmtree, row.folder, ignore_errors=True)
         for verdict in ROWS[name](row):
-            print(verdict.line(), flush=True)
+            print(" ", verdict.line(), flush=True)
             harness.verdicts.append(verdict._replace(criterion=f"{name}: {verdict.criterion}"))
     row.figures["seconds for the row"] = round(time.monotonic() - began)
     for title, value in row.figures.items():
-        print(f"{'':8}{title}: {round(value, 2) if isinstance(value, float) else value}", flush=True)
+        print(f"{'':10}{title}: {round(value, 2) if isinstance(value, float) else value}", flush=True)
 
 
 def run(harness: Harness) -> None:

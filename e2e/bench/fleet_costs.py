@@ -76,7 +76,7 @@ def idle(row: Row) -> Iterator[Verdict]:
     crowd = row.crowd(_watch_news, count)
     time.sleep(row.seconds / 10)
     meter = Meter(cluster).stop(row.seconds)
-    yield at_most(f"requests/s of {count} idle watchers", meter.requests.total() / meter.seconds, count / 2)
+    yield at_most(f"requests/s of {count} idle watchers", meter.requests.total() / meter.seconds, count / 2).timed()
     row.figures["cores of all nodes"] = meter.cpu_s / meter.seconds
     row.figures["KiB of all nodes for a watcher"] = 1024 * (sum(cluster.resident_mib()) - empty_mib) / count
     row.figures["connections"] = cluster.total("kvorum_client_connections")
@@ -131,8 +131,8 @@ def failover(row: Row) -> Iterator[Verdict]:
     time.sleep(1.2 * row.seconds)  # by default longer than a lease
     told = crowd.notes("told")
     yield at_least("watchers told of a change", len(told), count)
-    yield at_most("ms from the kill until the last was told", quantile_ms(told, 1), 4000)
-    yield at_most("handshakes for a program's failover", (handshakes() - before) / count, HANDSHAKES_MAX)
+    yield at_most("ms from the kill until the last was told", quantile_ms(told, 1), 4000).timed()
+    yield at_most("handshakes for a program's failover", (handshakes() - before) / count, HANDSHAKES_MAX).timed()
     yield crowd.unharmed("locks, watches and writes")
     row.figures["longest write, ms"] = quantile_ms(crowd.notes("write", killed_at), 1)
 
@@ -177,8 +177,8 @@ def hot_key(row: Row) -> Iterator[Verdict]:
     commits, meter = turns.results[-1]
     row.figures["programs without a commit"] = many - len({note.program for note in commits})
     row.figures["longest transaction, ms"] = quantile_ms(commits, 1)
-    yield at_least("commits/s of many programs ÷ of few", turns.ratio(_Contest.rate).median, 0.5)
-    yield at_most("requests for a commit", meter.requests_for_each(len(commits)), 20)
+    yield at_least("commits/s of many programs ÷ of few", turns.ratio(_Contest.rate).median, 0.5).timed()
+    yield at_most("requests for a commit", meter.requests_for_each(len(commits)), 20).timed()
 
 
 async def _take_permits(permits: int, program: Program) -> None:
@@ -202,7 +202,8 @@ def semaphore(row: Row) -> Iterator[Verdict]:
     meter.stop(2 * row.seconds / 3)
     returned = len(crowd.notes("returned", meter.begin, meter.end))
     row.figures["requests/s while all wait"] = waiting.requests.total() / waiting.seconds
-    yield at_most(f"requests to hand over one of {permits} permits", meter.requests_for_each(returned, waiting), 30)
+    requests = meter.requests_for_each(returned, waiting)
+    yield at_most(f"requests to hand over one of {permits} permits", requests, 30).timed()
     yield crowd.unharmed("the programs")
 
 
@@ -254,12 +255,13 @@ def workers(row: Row) -> Iterator[Verdict]:
     for name, delay_s, jobs, limit in (("a job", 0, 20, 30), ("a delayed job", 0.3, 10, 60)):
         meter = Meter(cluster)
         row.figures[f"ms until {name} starts"] = statistics.median(wait_ms(delay_s) for _ in range(jobs))
-        yield at_most(f"requests for {name}", meter.stop().requests_for_each(jobs, quiet), limit)
+        yield at_most(f"requests for {name}", meter.stop().requests_for_each(jobs, quiet), limit).timed()
     meter = Meter(cluster)
     for _ in range(2):
         start(1)
         _stop([running.pop(0)])
-    yield at_most("requests to replace a worker", meter.stop(row.seconds / 10).requests_for_each(2, quiet), 400)
+    requests = meter.stop(row.seconds / 10).requests_for_each(2, quiet)
+    yield at_most("requests to replace a worker", requests, 400).timed()
 
 
 # --- hot reads ---
@@ -300,4 +302,4 @@ def mirror(row: Row) -> Iterator[Verdict]:
     rates = alternate(sides, 5)
     row.figures |= {f"reads/s, {side}": statistics.median(each) for side, each in rates.items()}
     row.figures["nested values ÷ Redis's GET"] = str(Ratio.of(rates["nested"], rates["redis"]))
-    yield at_least("reads of text ÷ Redis's GET", Ratio.of(rates["text"], rates["redis"]).median, 50)
+    yield at_least("reads of text ÷ Redis's GET", Ratio.of(rates["text"], rates["redis"]).median, 50).timed()

@@ -19,7 +19,7 @@ from typing import Any, Final, NamedTuple
 import kvorum
 from bench.clusters import BenchError
 from bench.fleet_cluster import POD, FleetCluster, ServiceLoop
-from bench.verdicts import Verdict
+from bench.verdicts import OUT_OF_TIME, Verdict
 
 PROCESSES: Final = multiprocessing.get_context("forkserver")
 STARTS_PER_S: Final = 300
@@ -48,8 +48,10 @@ def quantile_ms(notes: Iterable[Note], share: float) -> float:
 
 
 def no_error(who: str, errors: Counter[str]) -> Verdict:
-    """Judge the errors of one or more crowds."""
-    return Verdict(f"no error for {who}", not errors, str(errors.most_common(3) or "none"))
+    """Judge the errors of one or more crowds. The verdict is on the clock if calls have only run out of time."""
+    faults = Counter({error: count for error, count in errors.items() if error not in OUT_OF_TIME})
+    reason = str((faults or errors).most_common(3) or "none")
+    return Verdict(f"no error for {who}", not errors, reason, on_the_clock=not faults)
 
 
 @dataclass

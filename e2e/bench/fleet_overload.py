@@ -258,15 +258,16 @@ def _twice_the_capacity(
         recoveries = [flood.recovery_s for flood in floods if flood.recovery_s is not None]
         row.figures["each recovery, s"] = recoveries
         row.figures["recovery, s"] = statistics.median(recoveries)
-    yield at_least("load offered ÷ capacity", statistics.median(flood.offered_share for flood in floods), 1.8)
-    yield at_most("load done ÷ capacity (more would be no overload)", row.figures["share done"], 1.7)
+    offered_share = statistics.median(flood.offered_share for flood in floods)
+    yield at_least("load offered ÷ capacity", offered_share, 1.8).timed()
+    yield at_most("load done ÷ capacity (more would be no overload)", row.figures["share done"], 1.7).timed()
     yield _kept_locks(holders)
-    yield at_most("elections", row.cluster.term() - term, 0)
+    yield at_most("elections", row.cluster.term() - term, 0).timed()
     yield light.unharmed("light programs")
 
 
 def _judged(row: Row, judge: Callable[[str, float, float], Verdict], figure: str, limit: float) -> Verdict:
-    return judge(figure, row.figures.pop(figure), limit)
+    return judge(figure, row.figures.pop(figure), limit).timed()
 
 
 # --- rows ---
@@ -330,9 +331,9 @@ def bulk(row: Row) -> Iterator[Verdict]:
         row.figures[f"commits/s with {at_once} under way"] = [round(rate, 1) for rate in rates]
         yield no_error(f"the bulk writer with {at_once} under way", errors[at_once])
     for kind, notes in beside_many.items():
-        yield at_most(f"a light {kind}'s median, ms", quantile_ms(notes, 0.5), 100)
-        yield at_most(f"a light {kind}'s p99, ms", quantile_ms(notes, 0.99), 250)
-    yield at_least("commits/s with many under way ÷ with few", turns.ratio(float).median, 0.6)
+        yield at_most(f"a light {kind}'s median, ms", quantile_ms(notes, 0.5), 100).timed()
+        yield at_most(f"a light {kind}'s p99, ms", quantile_ms(notes, 0.99), 250).timed()
+    yield at_least("commits/s with many under way ÷ with few", turns.ratio(float).median, 0.6).timed()
     yield _kept_locks(holders)
-    yield at_most("elections", row.cluster.term() - term, 0)
+    yield at_most("elections", row.cluster.term() - term, 0).timed()
     yield light.unharmed("light programs")

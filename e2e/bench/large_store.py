@@ -56,9 +56,10 @@ def add_options(parser: Parser) -> None:
         help=f"of {', '.join(CHORES)} (default: all but the scan)",
     )  # fmt: skip
     parser.flag("--scan", "add a whole scan, which is slow by design")
-    parser.flag("--tenth", f"first a tenth of each store; fail if a chore grows more than {verdicts.GROWTH_MAX} times")
+    parser.flag("--tenth", "first a tenth of each store, to report how each chore's time grows")
     parser.add_argument("--against", metavar="COMMIT", help="also measure the nodes and commands of this commit")
     parser.etcd()
+    parser.report_times()
     parser.number("--rounds", 1, "each with new clusters")
     parser.number("--retention", 10, "seconds of history that kvorum keeps; reclaim waits until the load is older")
     parser.number("--patience", 1800.0, "seconds after which a chore has failed")
@@ -136,10 +137,6 @@ def compare(harness: Harness, store: Store, side: str, ours: Sequence[Rows], the
         if all(chore in rows and not rows[chore].error for rows in (*ours, *theirs)):
             title = f"{store}: seconds of {chore}, {OURS} / {side}"
             harness.ratio(title, *([rows[chore].seconds for rows in runs] for runs in (ours, theirs)))
-            if side == TENTH:
-                title += " at equal speed"
-                scaled = ([rows[chore].scaled_seconds for rows in runs] for runs in (ours, theirs))
-                harness.verdicts.append(verdicts.growth(title, harness.ratio(title, *scaled)))
 
 
 def judge(harness: Harness, store: Store, runs: Mapping[str, Sequence[Rows]], limit_mib: float) -> None:

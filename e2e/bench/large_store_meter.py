@@ -11,13 +11,12 @@ from functools import partial
 from typing import Final
 
 from bench.large_store_sites import Site, Store, Write
-from bench.large_store_speed import Speedometer
 from bench.sampling import MB, take_peak_mib, written_bytes
 
 WRITE_EVERY_S: Final = 0.05
 _TITLES: Final = (
     "seconds", "nodes' CPU s", "written MB", "store MB", "memory MiB", "writes", "slowest s", "failed", "lost",
-    "elections", "cores' speed",
+    "elections",
 )  # fmt: skip
 
 
@@ -36,20 +35,13 @@ class Row:
     lost_writes: int = 0
     elections: int = 0
     error: str | None = None
-    speed: float = 1.0
-    """Of the machine's cores meanwhile; see `Speedometer`."""
-
-    @property
-    def scaled_seconds(self) -> float:
-        """The time on cores with the speed 1."""
-        return self.seconds * self.speed
 
     def line(self, chore: str) -> str:
         """A row below `HEAD`, and under it what has failed."""
         cells = (
             f"{self.seconds:.1f}", f"{self.cpu_seconds:.1f}", f"{self.written_mb:,.0f}", f"{self.store_mb:,.0f}",
             f"{self.peak_mib:,.0f}", self.writes, f"{self.slowest_write_s:.3f}", len(self.failed_calls),
-            self.lost_writes, self.elections, f"{self.speed:.1f}",
+            self.lost_writes, self.elections,
         )  # fmt: skip
         figures = "".join(f"{cell:>{len(title) + 2}}" for title, cell in zip(_TITLES, cells, strict=True))
         failures = filter(None, (self.error, *self.failed_calls[:1]))
@@ -133,7 +125,7 @@ class Meter:
         os.sync()  # the files that the benchmark has just deleted must not delay a write
         take_peak_mib(site.cluster)
         term, cpu_seconds, written = site.term(), self._cpu_seconds(), written_bytes()
-        with site.connect() as write, self._writer.running(write, row), Speedometer() as speedometer:
+        with site.connect() as write, self._writer.running(write, row):
             began = time.monotonic()
             try:
                 yield row
@@ -145,7 +137,6 @@ class Meter:
                 row.store_mb = max(store for _, store in site.cluster.disk_bytes()) / MB
                 row.peak_mib = take_peak_mib(site.cluster)
                 row.elections = site.term() - term
-        row.speed = speedometer.speed
 
     def _cpu_seconds(self) -> float:
         return sum(node.cpu_seconds() for node in self._site.cluster.nodes if node.running)

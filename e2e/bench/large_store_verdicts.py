@@ -10,13 +10,11 @@ import yaml  # type: ignore[import-untyped]
 from bench.clusters import BenchError
 from bench.large_store_meter import Row
 from bench.machine import ROOT
-from bench.verdicts import MIB, Verdict, at_most
+from bench.verdicts import MIB, OUT_OF_TIME, Verdict
 
 WRITE_S_LIMIT: Final = 1.0
 MEMORY_FACTOR: Final = 1.25
 """Of the chart's request."""
-GROWTH_MAX: Final = 13
-"""Of a chore's time, for ten times the rows."""
 _UNITS: Final = {"Mi": 2**20, "Gi": 2**30, "M": 10**6, "G": 10**9}
 
 Rows = Mapping[str, Row]
@@ -44,15 +42,18 @@ def calm(title: str, rows: Rows, limit_mib: float) -> list[Verdict]:
         worst, chore = max((figure(row), chore) for chore, row in rows.items())
         return Verdict(f"{title}: {criterion}", holds(worst), f"{round(worst, 3):,} in {chore}" if worst else "0")
 
+    def refused_calls(row: Row) -> int:
+        return sum(error.partition("(")[0] not in OUT_OF_TIME for error in row.failed_calls)
+
+    def late_calls(row: Row) -> int:
+        return len(row.failed_calls) - refused_calls(row)
+
+    no_long_wait = f"no write waits {WRITE_S_LIMIT:g} s"
     return [
-        judge("no call fails", lambda row: len(row.failed_calls), lambda count: count == 0),
+        judge("no call is refused", refused_calls, lambda count: count == 0),
+        judge("no call runs out of time", late_calls, lambda count: count == 0).timed(),
         judge("no acknowledged write is lost", lambda row: row.lost_writes, lambda count: count == 0),
-        judge("no election", lambda row: row.elections, lambda count: count == 0),
-        judge(f"no write waits {WRITE_S_LIMIT:g} s", lambda row: row.slowest_write_s, lambda s: s < WRITE_S_LIMIT),
+        judge("no election", lambda row: row.elections, lambda count: count == 0).timed(),
+        judge(no_long_wait, lambda row: row.slowest_write_s, lambda s: s < WRITE_S_LIMIT).timed(),
         judge(f"no node exceeds {limit_mib:,.0f} MiB", lambda row: row.peak_mib, lambda mib: mib <= limit_mib),
     ]
-
-
-def growth(title: str, ratio: float) -> Verdict:
-    """A chore's time grows hardly faster than the store."""
-    return at_most(title, ratio, GROWTH_MAX)

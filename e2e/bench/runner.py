@@ -76,6 +76,10 @@ class Parser(argparse.ArgumentParser):
 
         self.add_argument(name, type=numbers, default=default, metavar="N,N", help=text + _DEFAULT)
 
+    def report_times(self) -> None:
+        """For a benchmark that marks its verdicts on the clock."""
+        self.flag("--report-times", "a missed time is reported, and does not fail the run")
+
     def etcd(self) -> None:
         """Where etcd is, if it takes part."""
         found = os.environ.get("KVORUM_BENCH_ETCD") or shutil.which("etcd")
@@ -180,7 +184,7 @@ def report(result: Result) -> str:
     return "\n".join(["", *lines])
 
 
-def conclude(benchmark: ModuleType, result: Result, *, publish: bool) -> int:
+def conclude(benchmark: ModuleType, result: Result, *, publish: bool, report_times: bool = False) -> int:
     """Print the result, and publish it if that is wanted and allowed; returns the exit status."""
     if hasattr(benchmark, "show") and not result["error"]:
         benchmark.show(result)
@@ -189,7 +193,8 @@ def conclude(benchmark: ModuleType, result: Result, *, publish: bool) -> int:
         raise BenchError(result["error"] or "not published, because the machine was busy")
     if publish and hasattr(benchmark, "publish"):
         benchmark.publish(result)
-    return 0 if all(Verdict(*each).ok for each in result["verdicts"]) else 1
+    verdicts = [Verdict(*each) for each in result["verdicts"]]
+    return 0 if all(verdict.ok or (report_times and verdict.on_the_clock) for verdict in verdicts) else 1
 
 
 def kept(path: Path, benchmark: str) -> Result:
@@ -212,7 +217,8 @@ def main(arguments: Sequence[str]) -> int:
         result = kept(options.report, benchmark.__name__) if options.report else measure(benchmark, options)
         if options.json:
             options.json.write_text(json.dumps(result, default=str) + "\n")
-        return conclude(benchmark, result, publish=options.publish)
+        report_times = getattr(options, "report_times", False)
+        return conclude(benchmark, result, publish=options.publish, report_times=report_times)
     except (BenchError, ImportError, OSError, ValueError) as error:
         print(f"bench {name}: {error}", file=sys.stderr)
         return 2

@@ -25,8 +25,7 @@ from bench.network import RELAY_HOST, Network
 from bench.runner import Harness, Parser
 from bench.sick_clusters import SickCluster, SickEtcd, SickKvorum, disk_library
 from bench.sick_programs import KINDS, EtcdPrograms, KvorumPrograms, Programs, running
-from bench.sick_rows import FAULTS, ROLES, Row, complaints, waits_of
-from bench.verdicts import Verdict
+from bench.sick_rows import FAULTS, ROLES, Row, complaints, verdicts_of, waits_of
 
 CALM_S: Final = 1.0
 """Before a sickness, and after it."""
@@ -38,6 +37,7 @@ NO_VERDICT: Final = "NO VERDICT"
 def add_options(parser: Parser) -> None:
     """Which rows, and on which cluster."""
     parser.etcd()
+    parser.report_times()
     parser.add_argument("--only", nargs="+", default=["*"], metavar="PATTERN", help="rows; the side may be left out")
     parser.add_argument("--addresses", default="both", choices=("all", "one", "both"), help="default: both")
     parser.add_argument("--algorithm", default="raft", choices=("raft", "paxos"), help="default: raft")
@@ -70,6 +70,7 @@ class Trial(contextlib.ExitStack):
         self._doubts: list[str] = []
         """Why the row proves nothing."""
         self.result: dict[str, Any] = {"verdict": NO_VERDICT, "waits": {}, "leader_changes": "", "notes": []}
+        self.result["faults"] = []  # what a slow machine does not explain
 
     def prepare(self) -> None:
         """Start everything. Programs with one address begin at the node that will be sick."""
@@ -106,6 +107,7 @@ class Trial(contextlib.ExitStack):
         record = self._fetch()
         waits = waits_of(record, begin, end)
         notes = complaints(self.row, waits, record.problems)
+        self.result["faults"] += record.problems[:1]
         if not (met := self.row.fault == "healthy" or self._cluster.has_met_fault()):
             self._doubts.append("the fault was never met")
         if not record.watch_was_placed:
@@ -120,7 +122,8 @@ class Trial(contextlib.ExitStack):
         try:
             yield
         except (BenchError, OSError) as error:
-            self.result["notes"].append(str(error) or repr(error))
+            for kind in ("notes", "faults"):
+                self.result[kind].append(str(error) or repr(error))
 
     def _new_cluster(self, network: Network) -> SickCluster:
         options = self._options
@@ -167,10 +170,8 @@ def _conclude(harness: Harness, results: dict[Row, dict[str, Any]]) -> None:
     for side in dict.fromkeys(row.side for row in results):
         verdicts = [result["verdict"] for row, result in results.items() if row.side == side]
         counts = ", ".join(f"{verdicts.count(each)} {each}" for each in sorted(set(verdicts)))
-        if side == "etcd":
-            print(f"etcd's rows: {counts}")
-        else:
-            harness.verdicts.append(Verdict(f"every row of the side `{side}` is ok", set(verdicts) == {"ok"}, counts))
+        print(f"the rows of the side `{side}`: {counts}")
+    harness.verdicts += verdicts_of(results)
 
 
 def run(harness: Harness) -> None:

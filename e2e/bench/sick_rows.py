@@ -2,13 +2,14 @@
 
 import errno
 import statistics
-from collections.abc import Callable, Iterable, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple
 
 from bench import guards
 from bench.network import CLIENTS, CUT
 from bench.sick_clusters import SickCluster
 from bench.sick_programs import Record, Span
+from bench.verdicts import Verdict
 
 HOUR_S: Final = 3600
 HANG_MS: Final = 1000 * HOUR_S
@@ -115,3 +116,12 @@ def complaints(row: Row, waits: dict[str, Waits], problems: Sequence[str]) -> li
         if kind in {"write", "read", "event"} and late_median > USUAL_S:
             found.append(f"{kind} stays slow")
     return found + [f"{problem[:200]} (1 of {len(problems)})" for problem in problems[:1]]
+
+
+def verdicts_of(results: Mapping[Row, Mapping[str, Any]]) -> list[Verdict]:
+    """One for each of kvorum's rows that is not ok. It is on the clock unless the row has a fault."""
+    return [
+        Verdict(str(row), ok=False, reason="; ".join(result["notes"]), on_the_clock=not result["faults"])
+        for row, result in results.items()
+        if row.side != "etcd" and result["verdict"] != "ok"
+    ]

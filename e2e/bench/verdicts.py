@@ -6,6 +6,8 @@ from typing import Final, NamedTuple
 MIB: Final = 2**20
 RATE_SHARE_MIN: Final = 0.9
 """Least share of the target rate in every window."""
+OUT_OF_TIME: Final = frozenset({"UnavailableError", "OverloadedError", "ReadTimeoutError", "OutcomeUnknownError"})
+"""The errors of a call whose time has run out."""
 
 
 class Verdict(NamedTuple):
@@ -14,10 +16,17 @@ class Verdict(NamedTuple):
     criterion: str
     ok: bool
     reason: str
+    on_the_clock: bool = False
+    """Whether a slow machine alone can make it fail. `--report-times` forgives such a verdict."""
+
+    def timed(self) -> "Verdict":
+        """The same verdict, on the clock."""
+        return self._replace(on_the_clock=True)
 
     def line(self) -> str:
         """One line of the report."""
-        return f"{'ok' if self.ok else 'NOT ok':>6}  {self.criterion}: {self.reason}"
+        failure = "MISSED" if self.on_the_clock else "NOT ok"
+        return f"{'ok' if self.ok else failure:>6}  {self.criterion}: {self.reason}"
 
 
 def at_most(title: str, value: float, limit: float) -> Verdict:

@@ -23,7 +23,7 @@ from playwright.sync_api import Browser, Error, Page, sync_playwright
 
 from kvorum.testing import LocalCluster, Process, wait_for
 from kvorum.testing.ports import find_free_ports
-from website.verdict import FILLS, Record, faults
+from website.verdict import FILLS, Record, conclude
 
 EXAMPLE: Final = Path(__file__).parents[2] / "docs" / "example"
 QUOTA_BYTES: Final = 256 << 20
@@ -93,6 +93,8 @@ class Site:
                 if (answer := connection.getresponse()).status == 200:
                     return answer.read()
                 self.record.errors.append(f"{path}: {answer.status}")
+        except TimeoutError:
+            self.record.late.append(path)
         except (OSError, HTTPException) as problem:
             self.record.errors.append(f"{path}: {problem!r}")
         return b""
@@ -195,6 +197,7 @@ def main() -> int:
     parser.add_argument("--python", default=sys.executable, help="the Python that has Django, Celery and Channels")
     parser.add_argument("--also", default="", help="Python code that follows the example's settings")
     parser.add_argument("--durable", action="store_true", help="use the durable cache instead of the memory cache")
+    parser.add_argument("--report-times", action="store_true", help="a missed time does not fail the run")
     options = parser.parse_args()
     if not (chromium := shutil.which("chromium-headless-shell") or shutil.which("chromium")):
         parser.error("this needs Chromium (Debian: apt install chromium-headless-shell)")
@@ -209,17 +212,17 @@ def main() -> int:
         playwright = stack.enter_context(sync_playwright())
         visit(site, cluster, playwright.chromium.launch(executable_path=chromium, args=FLAGS))
         stats = sum((Counter(json.loads(site.get(replica, "/stats") or "{}")) for replica in range(2)), Counter[str]())
-    record, found = site.record, faults(site.record)
+    record = site.record
     print(
         f"crawled {record.crawled_bytes / 1e6:.0f} MB; budget {record.budget_bytes / 1e6:.0f} MB; cache {dict(stats)}"
     )
     print(f"a node's store: {record.stored_bytes / 1e6:.0f} MB; emptied by the leader's death: {record.was_emptied}")
     print(f"{len(record.logins)} logins, {len(record.orders)} jobs ({record.jobs_at_kill} before the leader's death)")
     print(f"messages on the two pages: {[len(news) for news in record.news]}; {time.monotonic() - began:.0f} s")
-    print(*(f"FAILED: {fault}" for fault in found) if found else ["passed: nothing was lost"], sep="\n")
-    if not found:
-        shutil.rmtree(folder)
-    return 1 if found else 0
+    if not conclude(record, report_times=options.report_times):
+        return 1
+    shutil.rmtree(folder)
+    return 0
 
 
 if __name__ == "__main__":

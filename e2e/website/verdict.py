@@ -19,6 +19,8 @@ class Record:
     """The files of the largest store after the crawl."""
     errors: list[str] = field(default_factory=list)
     """Requests that failed."""
+    late: list[str] = field(default_factory=list)
+    """Requests that ran out of time."""
     was_cached: bool = False
     """Whether the second replica served the first article as the first replica had rendered it."""
     was_evicted: bool = False
@@ -38,7 +40,7 @@ class Record:
 
 
 def faults(record: Record) -> list[str]:
-    """Empty if the run passes."""
+    """What a slow machine does not explain."""
     found = {
         "failed requests": record.errors,
         "lost logins": [name for name, seen in record.logins.items() if seen != [name, name]],
@@ -51,6 +53,23 @@ def faults(record: Record) -> list[str]:
         found[f"messages of page {page} out of order"] = [*_overtaken(news)]
     losses = [f"{len(each)} {what}: {each[:3]}" for what, each in found.items() if each]
     return losses + _not_in_memory(record) + _not_tried(record)
+
+
+def missed_times(record: Record) -> list[str]:
+    """What a slow machine alone can cause."""
+    missed = [f"{len(record.late)} requests ran out of time: {record.late[:3]}"] if record.late else []
+    if record.crawled_bytes < FILLS * record.budget_bytes:
+        missed.append(f"the crawler did not fill the cache {FILLS} times")
+    return missed
+
+
+def conclude(record: Record, *, report_times: bool) -> bool:
+    """Print the verdict; returns whether the run passes."""
+    found, missed = faults(record), missed_times(record)
+    for each in missed:
+        print(f"MISSED  {each}")
+    print(*(f"FAILED: {fault}" for fault in found) if found else ["nothing was lost"], sep="\n")
+    return not found and (report_times or not missed)
 
 
 def _differences(what: str, wanted: list[str], seen: list[str]) -> dict[str, list[str]]:
@@ -79,7 +98,6 @@ def _not_in_memory(record: Record) -> list[str]:
 
 def _not_tried(record: Record) -> list[str]:
     needs = {
-        f"the crawler did not fill the cache {FILLS} times": record.crawled_bytes >= FILLS * record.budget_bytes,
         "the replicas shared no cached article": record.was_cached,
         "the cache evicted nothing": record.was_evicted,
         "the leader was not killed between two jobs": 0 < (record.jobs_at_kill or 0) < len(record.shipped),

@@ -27,9 +27,12 @@ def toy(monkeypatch):
         if harness.options.fail:
             raise {1: BenchError, 2: KeyError}[harness.options.fail]("it broke")
         harness.verdicts.append(at_most("cost", harness.ratio("cost", [2, 9, 4], [1, 3, 4]), harness.options.limit))
+        harness.verdicts.append(at_most("seconds", 1, harness.options.seconds).timed())
 
     def add_options(parser):
         parser.number("--limit", 2.0)
+        parser.number("--seconds", 1.0)
+        parser.report_times()
         parser.number("--fail", 0, zero=True)
 
     def pass_time(_):
@@ -67,6 +70,18 @@ def test_a_failed_criterion_is_told_from_a_broken_run(toy, tmp_path, arguments, 
 
     kept = json.loads((tmp_path / "kept").read_text())
     assert (kept["figures"], kept["publishable"]) == ({"seen": True}, status == 1)
+
+
+@pytest.mark.parametrize(
+    ("arguments", "status"),
+    [("", 1), ("--report-times", 0), ("--report-times --limit 1.9", 1)],
+)
+def test_a_missed_time_is_forgiven_on_request_and_hides_no_fault(toy, capsys, arguments, status):
+    """The benchmark runs once, and names the time in any case."""
+    assert runner.main(["idle", "--seconds", "0.5", *arguments.split()]) == status
+
+    assert "\nMISSED  seconds at most 0.5: 1\n" in capsys.readouterr().out
+    assert toy.ran == 1
 
 
 @pytest.mark.parametrize(("when", "runs"), [("before", 0), ("during", 1)])

@@ -4,13 +4,15 @@ import json
 import math
 import subprocess
 import sys
+from collections import Counter
 
 import pytest
 
-from bench.fleet_crowd import Note
+from bench.fleet_crowd import Note, no_error
 from bench.fleet_overload import recovery_s
 from bench.fleet_turns import Turns
 from bench.machine import ROOT
+from kvorum_client import LeaseLostError
 
 
 @pytest.mark.extended
@@ -20,7 +22,7 @@ def test_programs_reach_real_nodes_with_tls_and_a_login(tmp_path):
 
     subprocess.run([sys.executable, "-m", "bench", "fleet", *flags], cwd=ROOT / "e2e", check=True)
 
-    (criterion, _, connections), _ = json.loads((tmp_path / "result").read_text())["verdicts"]
+    (criterion, _, connections, _), _ = json.loads((tmp_path / "result").read_text())["verdicts"]
     assert "3 watches" in criterion
     assert float(connections) >= 1
 
@@ -53,3 +55,20 @@ def test_a_change_of_the_machines_speed_does_not_move_a_ratio(changes_at, factor
     turns = Turns(lambda: next(speeds), [lambda _: 0.9 * next(speeds)] * 3)
 
     assert turns.ratio(float).median == pytest.approx(0.9)
+
+
+LATE_CALLS = {"OverloadedError": 9, "OutcomeUnknownError": 8, "UnavailableError": 7}
+
+
+def test_calls_that_run_out_of_time_are_a_missed_time():
+    """A slow machine can cause them."""
+    assert no_error("programs", Counter(LATE_CALLS)).line().startswith("MISSED")
+
+
+@pytest.mark.parametrize("error", [repr(LeaseLostError("gone")), "ProtocolViolationError"])
+def test_a_lost_lock_or_a_wrong_answer_is_a_fault_among_any_late_calls(error):
+    """The verdict names the fault, although it is the rarest error."""
+    verdict = no_error("programs", Counter(LATE_CALLS | {error: 1}))
+
+    assert verdict.line().startswith("NOT ok")
+    assert error.partition("(")[0] in verdict.reason

@@ -1,7 +1,6 @@
 """The guards of `bench large-store`, on given figures and on a site without nodes."""
 
 import argparse
-import os
 from contextlib import ExitStack, nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -15,6 +14,7 @@ from bench.large_store import EARLIER, ETCD, OURS, TENTH
 from bench.large_store_meter import Meter, Row
 from bench.large_store_sites import Store
 from bench.large_store_verdicts import memory_limit_mib
+from kvorum_client import OutcomeUnknownError, QuotaExceededError
 
 AT_LIMITS = Row(seconds=13, peak_mib=960, slowest_write_s=0.999)
 
@@ -32,34 +32,32 @@ def _failed(backups):
 
 @pytest.mark.parametrize("side", [OURS, TENTH])
 @pytest.mark.parametrize(
-    "beyond",
+    ("beyond", "word"),
     [
-        {"error": "no"},
-        {"failed_calls": ["no"]},
-        {"lost_writes": 1},
-        {"elections": 1},
-        {"slowest_write_s": 1},
-        {"peak_mib": 961},
+        ({"error": "no"}, "NOT ok"),
+        ({"failed_calls": [repr(QuotaExceededError("full"))]}, "NOT ok"),
+        ({"lost_writes": 1}, "NOT ok"),
+        ({"peak_mib": 961}, "NOT ok"),
+        ({"failed_calls": [repr(OutcomeUnknownError("no answer"))]}, "MISSED"),
+        ({"elections": 1}, "MISSED"),
+        ({"slowest_write_s": 1}, "MISSED"),
     ],
     ids=str,
 )
-def test_each_harm_fails_one_guard(side, beyond):
-    """The verdict names the chore."""
+def test_each_harm_fails_one_guard(side, beyond, word):
+    """The verdict names the chore, and says whether only a time was missed."""
     (failed,) = _failed({OURS: AT_LIMITS, side: replace(AT_LIMITS, **beyond)})
 
     assert "backup" in failed
+    assert failed.startswith(word)
 
 
-@pytest.mark.parametrize(("seconds", "failures"), [(1, 0), (0.99, 1)])
-def test_chore_may_take_13_times_as_long_as_on_a_tenth(seconds, failures):
-    """All other figures are at their limits."""
-    assert len(_failed({OURS: AT_LIMITS, TENTH: Row(seconds=seconds)})) == failures
+def test_growth_of_a_chores_time_is_only_reported():
+    """`test_chores_grow_with_the_store.py` judges the growth, by counts."""
+    runs = {OURS: AT_LIMITS, TENTH: Row(seconds=0.1)}
 
-
-@pytest.mark.parametrize(("seconds", "speed", "failures"), [(0.5, 2, 0), (0.5, 1.9, 1), (1.9, 0.5, 1)])
-def test_growth_is_judged_at_equal_speed(seconds, speed, failures):
-    """A tenth that ran on quicker cores fails no linear chore, and one on slower cores hides no growth."""
-    assert len(_failed({OURS: AT_LIMITS, TENTH: Row(seconds=seconds, speed=speed)})) == failures
+    assert _failed(runs) == []
+    assert "10 values of 100 bytes: seconds of backup, kvorum / a tenth" in _judged(runs).ratios
 
 
 @pytest.mark.parametrize("side", [EARLIER, ETCD])
@@ -122,17 +120,6 @@ def test_meter_goes_on_after_a_failed_chore(site):
     row = _measure(meter, lambda: site.keys.remove(0))
 
     assert (row.error, row.lost_writes) == (None, 1)
-
-
-def test_meter_notes_the_speed_and_leaves_the_chore_all_cores(site):
-    """A node inherits the cores of the thread that starts it."""
-    cores = os.sched_getaffinity(0)
-
-    row = _measure(Meter(site))
-
-    assert row.error is None
-    assert 0 < row.speed != Row().speed
-    assert os.sched_getaffinity(0) == cores
 
 
 def test_meter_notices_a_failed_call_and_an_election(site):

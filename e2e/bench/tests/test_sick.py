@@ -4,12 +4,15 @@ import json
 import math
 import subprocess
 import sys
+from types import SimpleNamespace
 
 import pytest
 
+from bench.clusters import BenchError
 from bench.machine import ROOT
+from bench.sick import Trial
 from bench.sick_programs import Record
-from bench.sick_rows import Row, complaints, waits_of
+from bench.sick_rows import Row, complaints, verdicts_of, waits_of
 
 
 @pytest.mark.extended
@@ -61,3 +64,44 @@ def test_a_new_client_may_wait_out_one_connect_timeout_behind_a_balancer(side, w
 def test_a_lost_lock_makes_a_row_bad():
     """However quick the calls were."""
     assert complaints(Row("leader", "deaf", "one"), {}, ["holder: lost"]) == ["holder: lost (1 of 1)"]
+
+
+def _trial(side="all"):
+    trial = Trial(Row("leader", "frozen", side), SimpleNamespace(options=None, folder=ROOT), ROOT)
+    trial._sick = 0
+    trial._cluster = SimpleNamespace(has_met_fault=lambda: True, nodes=[SimpleNamespace(running=True)])
+    return trial
+
+
+SLOW_WRITE = {"write": [[10, 12]]}
+LOST_LOCK = ["holder: the lock is lost"]
+
+
+@pytest.mark.parametrize(
+    ("side", "record", "words"),
+    [
+        ("all", Record({}, [], watch_was_placed=True), []),
+        ("all", Record(SLOW_WRITE, [], watch_was_placed=True), ["MISSED"]),
+        ("all", Record({}, [], watch_was_placed=False), ["MISSED"]),
+        ("all", Record(SLOW_WRITE, LOST_LOCK, watch_was_placed=True), ["NOT ok"]),
+        ("one", Record({}, LOST_LOCK, watch_was_placed=False), ["NOT ok"]),
+        ("etcd", Record(SLOW_WRITE, LOST_LOCK, watch_was_placed=True), []),
+    ],
+)
+def test_a_missed_time_is_told_from_a_fault(side, record, words):
+    """A lost lock is a fault even in a row that proves nothing else."""
+    trial = _trial(side)
+    trial._fetch = lambda: record
+
+    trial._judge(10, 20)
+
+    assert [verdict.line()[:6] for verdict in verdicts_of({trial.row: trial.result})] == words
+
+
+def test_a_row_that_cannot_be_carried_out_is_a_fault():
+    """Otherwise nodes that never start would pass the trial."""
+    trial = _trial()
+    with trial._noting_failure():
+        raise BenchError(ROOT)
+
+    assert [verdict.line()[:6] for verdict in verdicts_of({trial.row: trial.result})] == ["NOT ok"]

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from website.verdict import Record, faults
+from website.verdict import Record, conclude, faults
 
 NEWS = ["ordered a-0", "ordered a-1", "shipped a-1", "shipped a-0"]
 GOOD = Record(
@@ -32,7 +32,6 @@ FLAWS = {
     "out of order": {"news": [NEWS, NEWS[::-1]]},
     "outlived its leader": {"was_emptied": False},
     "reached the disk": {"stored_bytes": 1},
-    "did not fill": {"crawled_bytes": 9},
     "no cached article": {"was_cached": False},
     "evicted nothing": {"was_evicted": False},
     "not killed": {"jobs_at_kill": 2},
@@ -46,6 +45,18 @@ def test_each_flaw_fails_the_run(words):
     """The same record without the flaw passes."""
     assert faults(GOOD) == []
     assert words in faults(replace(GOOD, **FLAWS[words]))[0]
+
+
+@pytest.mark.parametrize("slowness", [{"crawled_bytes": 9}, {"late": ["/article/1"]}])
+def test_a_missed_time_is_forgiven_on_request_and_hides_no_loss(slowness, capsys):
+    """It is reported in any case."""
+    slow = replace(GOOD, **slowness)
+
+    assert conclude(GOOD, report_times=False)
+    assert conclude(slow, report_times=True)
+    assert not conclude(slow, report_times=False)
+    assert not conclude(replace(slow, **FLAWS["lost jobs"]), report_times=True)
+    assert capsys.readouterr().out.count("MISSED") == 3
 
 
 def test_the_durable_cache_may_keep_its_pages():

@@ -53,7 +53,7 @@ def test_suites_are_the_whole_collection():
 
 @pytest.mark.slow
 def test_browser_tests_are_collected_without_playwright():
-    """The release check names edited test files to the environment with the oldest libraries, which lacks it."""
+    """The environment with the oldest libraries lacks it."""
     program = "import sys, pytest; sys.modules['playwright'] = None; sys.exit(pytest.main())"
     files = sorted(ROOT.glob("service/tests/process/browser/test_*.py"))
 
@@ -107,17 +107,23 @@ def test_wrong_use_of_the_marker_is_named(project, old, new):
     project.runpytest("--suite=short").stderr.fnmatch_lines(["*test_nodes*essential(cases=N)*"])
 
 
-def test_workflow_runs_every_part_of_ci():
-    """Among them are all suites."""
+def test_workflow_runs_all_suites():
+    """Each of its jobs names a part that exists."""
     (matrix,) = re.findall(r"part: \[(.*)\]", (ROOT / ".github/workflows/ci.yml").read_text())
+    of_each_change = re.findall(r"^(?:NARROW|WIDE)=\((.*)\)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
 
-    assert matrix.split(", ") == output(".ci/run", "--list").split()
-    assert {"test", "rest", "extended"} <= set(matrix.split(", "))
+    wanted = {*" ".join(of_each_change).split(), "test", "rest", "extended", "newest", "oldest", "languages"}
+    assert wanted <= set(matrix.split(", ")) <= set(output(".ci/run", "--list").split())
 
 
-def test_help_begins_with_the_five_targets_of_a_newcomer():
-    """The other targets follow in groups, each under a heading."""
-    first, *others = (group.splitlines() for group in output("make", "--no-print-directory", "help").split("\n\n"))
+def listed_by(target):
+    return re.findall(r"^  make (\S+) +\w", output("make", "--no-print-directory", target), re.MULTILINE)
 
-    assert [line.split()[1] for line in first[1:]] == ["demo", "tour", "quick", "test", "check"]
-    assert {group[0].startswith("  make") for group in others} == {False}
+
+def test_help_shows_a_dozen_targets_and_leads_to_all():
+    """Only the targets that install an environment for another target have no description."""
+    targets = re.findall(r"^(?!install-)([a-z][a-z0-9-]*):", (ROOT / "Makefile").read_text(), re.MULTILINE)
+
+    assert len(listed_by("help")) == 12
+    assert {"demo", "install", "quick", "check", "test", "help-all"} <= set(listed_by("help"))
+    assert listed_by("help-all") == targets
