@@ -13,6 +13,7 @@ from kvorum_sim.copies import story as copies_story
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
+from kvorum_sim.space import story as space_story
 from kvorum_sim.witnesses import story as witness_story
 from kvorum_sim.world import World
 
@@ -61,6 +62,7 @@ def main(arguments: list[str]) -> None:
                 *cache_story.KINDS,
                 *witness_story.KINDS,
                 *copies_story.KINDS,
+                space_story.KIND,
             )
         ),
         help="instead of the seed's own mix",

@@ -58,6 +58,8 @@ class Call:
         self.taken = math.inf
         """When the process received it, which may be after a pause."""
         self.result: Any = None
+        self.reserve = 0
+        """The part of the reserve that a write asks for."""
         self.index: Index = 0
         self.refusal: Refusal | None = None
 

@@ -119,6 +119,11 @@ class SimulatedFiles:
         """Every file whose name is on the disk."""
         return dict(self._durable)
 
+    @property
+    def size_bytes(self) -> int:
+        """Of all files."""
+        return sum(len(file.live) for file in self._live.values())
+
     def contents(self) -> dict[Path, bytes]:
         """The content of every file as a process reads it now."""
         return {path: bytes(file.live) for path, file in self._live.items()}

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
     from kvorum.core.ports import View, WriteBatch
+    from kvorum_sim.tables import Tables
 
 WRITE_BUFFER_BATCHES: Final = 4096
 """After this many batches the engine flushes by itself, as RocksDB does when its write buffer is full."""
@@ -30,6 +31,10 @@ _FULL: Final = "the engine was told that there is no space"
 
 _Change: TypeAlias = tuple[bytes, bytes | None, bytes | None]
 """(key, value, None) puts, (key, None, None) deletes, (begin, None, end) deletes a range."""
+
+
+def _bytes_of(batches: Sequence[Sequence[_Change]]) -> int:
+    return sum(len(key) + len(value or end or b"") for changes in batches for key, value, end in changes)
 
 
 class MemoryBatch:
@@ -125,6 +130,8 @@ class MemoryEngine:
         self.stopped_by = ""
         """The status of a failed compaction. Writes and flushes fail with it until the engine is opened again."""
         self.file_bytes = 0
+        self.tables: Tables | None = None
+        """The size of the files, on a volume that can fill up."""
         self.stalled = False
         self.full = False
         self.refusing = False
@@ -195,7 +202,9 @@ class MemoryEngine:
         self._map.apply(batch.changes)
         self._unflushed.append(batch.changes)
         self.written_batches += 1
-        if len(self._unflushed) >= WRITE_BUFFER_BATCHES:
+        if self.tables is not None:
+            self.tables.unflushed_bytes += _bytes_of([batch.changes])
+        if len(self._unflushed) >= WRITE_BUFFER_BATCHES or (self.tables is not None and self.tables.is_buffer_full):
             self.refusing = self.full
             if not self.full:
                 self.flush()
@@ -223,11 +232,15 @@ class MemoryEngine:
         count = max(len(self._unflushed) - later, 0)
         for changes in self._unflushed[:count]:
             self._flushed.apply(changes)
+        if self.tables is not None:
+            self.tables.flushed(_bytes_of(self._unflushed[:count]))
         del self._unflushed[:count]
 
     def compact(self, kept_share: float = 1.0) -> None:
-        """Deleted rows leave nothing behind here. But a compaction reads all tables, and a bad one stops the engine."""
-        del kept_share
+        """Deleted rows take space only in `tables`. A compaction reads all tables, and a bad one stops the engine."""
+        if self.tables is not None:
+            self.flush()
+            self.tables.rewrite(kept_share, self.row_bytes())
         if self.folder.bad_tables and not self.stopped_by:
             self.stopped_by = self.folder.read_table(min(self.folder.bad_tables))
 
@@ -252,11 +265,13 @@ class MemoryEngine:
             raise rocksdb_failure(self.stopped_by, self.stopped_by)
 
     def files(self) -> EngineFiles:
-        """There are none unless a test sets ``file_bytes``, so a sweep is always due."""
-        return EngineFiles(self.file_bytes, float("inf"))
+        """Without `tables`, there are none unless a test sets ``file_bytes``, and a sweep is always due."""
+        return EngineFiles(self.file_bytes, float("inf")) if self.tables is None else self.tables.files()
 
     def tend(self) -> None:
-        """There are no compactions to pause."""
+        """Let the compactions of `tables` go on."""
+        if self.tables is not None:
+            self.tables.tend(self.row_bytes)
 
     def row_bytes(self) -> int:
         """Bytes of all keys and values."""
@@ -282,5 +297,7 @@ class MemoryEngine:
             survivor._map.apply(changes)
         survivor._flushed = survivor._map.copy()
         survivor.full = self.full
+        if self.tables is not None:
+            survivor.tables = self.tables.crashed(_bytes_of(self._unflushed[:unflushed_batches_kept]))
         survivor.folder = replace(self.folder)
         return survivor

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.steps import Barrier, Step
+from kvorum_sim.tables import Tables
 from kvorum_sim.volume import StoreFolder
 
 if TYPE_CHECKING:
@@ -32,12 +33,19 @@ class MemoryStaging:
         self.barrier = Barrier()
         self._staged: MemoryEngine | None = None
 
+    @property
+    def engines(self) -> list[MemoryEngine]:
+        """The present store, and the one that is being built."""
+        return [self.engine] if self._staged is None else [self.engine, self._staged]
+
     async def begin(self) -> StorageEngine:
         """An empty engine."""
         await self.barrier.cross(Step.BEGIN)
         await asyncio.sleep(self.delay_s)
         self._staged = MemoryEngine()
         self._staged.folder = StoreFolder(self.engine.folder.volume, self.engine.folder.number + 1)
+        if self.engine.tables is not None:
+            self._staged.tables = Tables(self.engine.tables.site)
         return self._staged
 
     async def seal(self) -> None:
@@ -46,6 +54,8 @@ class MemoryStaging:
         await asyncio.sleep(self.delay_s)
         assert self._staged is not None
         self._staged.flush()
+        if self._staged.tables is not None:
+            self._staged.tables.unmerged_bytes = 0  # the rows have come in order, so RocksDB only moves their files
 
     async def commit(self, manifest: Manifest | None) -> None:
         """Replace the store by the staged one, at some moment during the delay."""

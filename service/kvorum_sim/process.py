@@ -26,7 +26,7 @@ from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError
 from kvorum.integrity.damage import Damage
 from kvorum.routing.manager import RoutingSettings
 from kvorum.space.plan import Plan
-from kvorum.space.watch import Endless
+from kvorum.space.watch import LOOK_S, Endless
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_sim.disk import SimulatedLog
@@ -36,6 +36,7 @@ from kvorum_sim.process_loop import ProcessLoop
 from kvorum_sim.rebuild_judge import JudgedRebuilder
 from kvorum_sim.rebuild_site import SimulatedSite
 from kvorum_sim.scan_site import start_scan
+from kvorum_sim.small_site import SmallSite, SmallVolume
 from kvorum_sim.steps import Step
 
 if TYPE_CHECKING:
@@ -283,12 +284,15 @@ class Bounds:
     rebuild_damaged: bool = False
     scan_interval_s: float = 0.0
     """0 turns the scan off."""
+    volume: SmallVolume | None = None
+    """Without one, the disks have no end. With one, the real rules replace ``retain_bytes``."""
 
 
 class Process:
     """One process of one node, from start to crash."""
 
     scan: Scan | None = None
+    small_site: SmallSite | None = None
     _is_outvoted = False
 
     def __init__(
@@ -326,24 +330,18 @@ class Process:
         # Clocks of different nodes start at different values, so that comparing them fails.
         self._clock_offset = chance.uniform(0, 1e6)
         self.logger = cast("structlog.typing.FilteringBoundLogger", _Logger(self, witness))
+        self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
+        if bounds.volume is not None:
+            self.small_site = SmallSite(bounds.volume, disk.log, self.staging, loop.time, self.logger)
         self.executor = _WatchedExecutor(disk.engine, self, witness)
         self.log = SimulatedLog.boot(disk.log, self.loop, lambda error: witness.failed(self, error), disk.installed)
         disk.installed = None
         self.links = network.links(node_id, [member.node_id for member in listed.members.members])
         self._watch_links(witness)
-        self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
         self.damage = Damage(SimulatedMarks(self.staging, self.log, disk.log.files), "replace its disk", self.logger)
         dependencies = self._dependencies(chance)
         self.consensus, self.cluster, self.routing, self.cache = connect_rooms(
-            ConsensusSettings(
-                node_id=node_id,
-                configuration=listed.members,
-                algorithm=bounds.algorithm,
-                retain_entries=bounds.retain_entries,
-                retain_bytes=bounds.retain_bytes,
-                flush_entries=bounds.flush_entries,
-                cluster_version_max=BASE if self.earlier else NEWEST,
-            ),
+            self._settings(listed, bounds),
             dependencies,
             self.executor,
             RoutingSettings(),
@@ -358,6 +356,18 @@ class Process:
         self._clients, self._scan_interval_s = clients, bounds.scan_interval_s
         self.server: ThriftServer | None = None
         """Its Thrift edge, once it listens; None if the clients of this run call the routing directly."""
+
+    def _settings(self, listed: Listed, bounds: Bounds) -> ConsensusSettings:
+        settings = ConsensusSettings(
+            node_id=self.node_id,
+            configuration=listed.members,
+            algorithm=bounds.algorithm,
+            retain_entries=bounds.retain_entries,
+            retain_bytes=bounds.retain_bytes,
+            flush_entries=bounds.flush_entries,
+            cluster_version_max=BASE if self.earlier else NEWEST,
+        )
+        return settings if self.small_site is None else self.small_site.fitted(settings)
 
     def _attach_damage(self) -> None:
         self.damage.attach(self.consensus)
@@ -394,7 +404,8 @@ class Process:
             scheduler=self.scheduler,
             staging=self.staging,
             damage=self.damage,
-            space=Endless(Plan(log_for_snapshot_bytes=0)),  # so that the bounds of the log hold
+            # On a disk without an end, no bound of the log would hold beside a snapshot.
+            space=self.small_site.watch if self.small_site else Endless(Plan(log_for_snapshot_bytes=0)),
         )
 
     def __repr__(self) -> str:
@@ -422,10 +433,16 @@ class Process:
         """Join the cluster and accept clients."""
         if self._scan_interval_s:
             self.scan = start_scan(self, self._scan_interval_s)
+        if self.small_site is not None:
+            self._look_at_space()
         self.cluster.start()
         if self._clients is not None:
             self.server = self._clients.serve(self)
         self._hash_later()
+
+    def _look_at_space(self) -> None:
+        self.consensus.look_at_space()
+        self.loop.call_later(LOOK_S, self._look_at_space)
 
     def change(self, change: Change, timeout_s: float) -> asyncio.Task[Outcome]:
         """Ask this node to change the members, as an operator does."""

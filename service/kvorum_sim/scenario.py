@@ -32,12 +32,13 @@ from kvorum_sim.probes import Probe
 from kvorum_sim.process import Bounds
 from kvorum_sim.programs import story
 from kvorum_sim.restarts import heal, is_upgraded, upgrade
+from kvorum_sim.space import story as space_story
 from kvorum_sim.witnesses import story as witness_story
 from kvorum_sim.workload import CLIENTS, SHARED_KEYS, Workload, counter
 from kvorum_sim.world import World
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
 
     from kvorum.core.ids import Index
 
@@ -100,6 +101,8 @@ class Scenario:
         """Draw the kinds of fault, three or five nodes, and a speed; ``short``: fewer faults."""
         if kinds is not None and _has_copies(kinds):
             return cls._of_copies(seed, kinds, algorithm)
+        if kinds is not None and space_story.KIND in kinds:
+            return cls._of_space(seed, algorithm)
         if edge is not False and _has_cache(seed, kinds):
             return cls._of_cache(seed, kinds, algorithm, short=short)
         return cls._of_store(seed, kinds, algorithm, edge=edge, short=short)
@@ -170,6 +173,19 @@ class Scenario:
             gap_s=GAP_S,
             pause_s=copies_story.PAUSE_S,
             bounds=Bounds(retain_entries=5, flush_entries=10, algorithm=algorithm, scan_interval_s=scans.INTERVAL_S),
+            edge=False,
+        )
+
+    @classmethod
+    def _of_space(cls, seed: int, algorithm: str) -> Scenario:
+        return cls(
+            seed,
+            nodes=random.Random(f"scenario {seed}").choice((3, 3, 5)),
+            kinds=(space_story.KIND,),
+            faults=space_story.ROUNDS,
+            gap_s=0.0,
+            pause_s=0.0,
+            bounds=Bounds(algorithm=algorithm, volume=space_story.drawn_volume(seed)),
             edge=False,
         )
 
@@ -377,20 +393,26 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
-        if _has_copies(scenario.kinds):
-            return world, world.run(copies_story.Story(world, scenario.kinds).play())
-        if scenario.witnesses:
-            return world, world.run(witness_story.Story(world, scenario.kinds, scenario.faults).play())
-        if scenario.cache:
-            return world, world.run(cache_story.Story(world, scenario.kinds, scenario.faults).play())
-        if scenario.programs:
-            return world, world.run(story.Story(world, scenario.kinds, scenario.faults).play())
-        if _has_sick_nodes(seed, scenario.kinds):
-            return world, world.run(sick_nodes.Story(world, scenario.kinds).play())
-        return world, world.run(_story(world, scenario, begun))
+        return world, world.run(_course(world, scenario, begun))
     except Exception as error:
         error.add_note(f"at {world.now() - world.loop.start:.6f} s; replay with: {replay}")
         raise
+
+
+def _course(world: World, scenario: Scenario, begun: list[Index]) -> Coroutine[object, object, str]:
+    if scenario.bounds.volume is not None:
+        return space_story.play(world)
+    if _has_copies(scenario.kinds):
+        return copies_story.Story(world, scenario.kinds).play()
+    if scenario.witnesses:
+        return witness_story.Story(world, scenario.kinds, scenario.faults).play()
+    if scenario.cache:
+        return cache_story.Story(world, scenario.kinds, scenario.faults).play()
+    if scenario.programs:
+        return story.Story(world, scenario.kinds, scenario.faults).play()
+    if _has_sick_nodes(scenario.seed, scenario.kinds):
+        return sick_nodes.Story(world, scenario.kinds).play()
+    return _story(world, scenario, begun)
 
 
 def examine(

@@ -449,11 +449,11 @@ class World:
 
         return await self._ask(node_id, what, begin, look)
 
-    async def write(self, node_id: NodeId, what: str, body: bytes) -> tuple[str, Call | None]:
+    async def write(self, node_id: NodeId, what: str, body: bytes, reserve: int = 0) -> tuple[str, Call | None]:
         """Write through a node."""
 
         def begin(process: Process, call: Call) -> None:
-            clock = process.clock()
+            clock, call.reserve = process.clock(), reserve
             process.routing.write(body, call, clock, clock + REQUEST_TIMEOUT_S)
 
         return await self._ask(node_id, what, begin, None)

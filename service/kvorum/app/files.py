@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from contextlib import ExitStack
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import credentials_of
-from kvorum.app.room_settings import first_configuration
+from kvorum.app.room_settings import engine_tuning, first_configuration
 from kvorum.cluster.place import check_place
 from kvorum.config._ports import check_ports
 from kvorum.consensus.base.applier import head_start
@@ -19,7 +20,6 @@ from kvorum.space.watch import SpaceWatch
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.free_space import DiskGauge
-from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -62,7 +62,8 @@ class NodeFiles:
         limits, gauge = Limits.of(settings, embedded=embedded), DiskGauge(settings.data_directory)
         self.sizes = sizes(settings, limits, gauge, embedded=embedded)
         self.space = SpaceWatch(limits, self.sizes, gauge, logger)
-        engine, tuning = settings.database.engine, self._tuning(settings, is_awaited)
+        engine = settings.database.engine
+        tuning = replace(engine_tuning(settings, self.sizes, self.space), is_awaited=is_awaited)
         # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
         segment_bytes = int(self.sizes.segment_bytes * (1 - head_start(settings.node_id) / 8))
         with ExitStack() as undo:
@@ -95,17 +96,6 @@ class NodeFiles:
             directory.visit.hand_over()
             self._finish_interrupted_work()
             undo.pop_all()
-
-    def _tuning(self, settings: Settings, is_awaited: Callable[[], bool]) -> EngineTuning:
-        space = self.space
-        return EngineTuning(
-            write_buffer_size_mb=self.sizes.write_buffer_size_mb,
-            max_write_buffer_number=settings.rocksdb.max_write_buffer_number,
-            block_cache_size_mb=settings.rocksdb.block_cache_size_mb,
-            is_awaited=is_awaited,
-            space_plan=lambda: space.plan,
-            scale=self.sizes.file_scale,
-        )
 
     def _finish_interrupted_work(self) -> None:
         directory = self.directory

@@ -12,12 +12,15 @@ from kvorum.core.algorithms import AlgorithmSettings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST
 from kvorum.routing.manager import RoutingSettings
+from kvorum.storage.rocksdb import EngineTuning
 from kvorum.thrift.settings import ThriftSettings
 
 if TYPE_CHECKING:
     import structlog
 
     from kvorum.config.settings import Settings
+    from kvorum.space.sizes import Sizes
+    from kvorum.space.watch import Space
 
 
 def first_configuration(settings: Settings) -> Configuration:
@@ -59,6 +62,17 @@ def consensus_settings(settings: Settings, retain_bytes: int, *, embedded: bool)
         flush_bytes=max(1, FLUSH_BYTES * retain_bytes // settings.wal.retain_bytes),
         version=kvorum.__version__,
         cluster_version_max=min(NEWEST, cluster.version_max or NEWEST),
+    )
+
+
+def engine_tuning(settings: Settings, sizes: Sizes, space: Space) -> EngineTuning:
+    """The store's files fit the volume, and its compactions follow the latest plan."""
+    return EngineTuning(
+        write_buffer_size_mb=sizes.write_buffer_size_mb,
+        max_write_buffer_number=settings.rocksdb.max_write_buffer_number,
+        block_cache_size_mb=settings.rocksdb.block_cache_size_mb,
+        space_plan=lambda: space.plan,
+        scale=sizes.file_scale,
     )
 
 

@@ -134,7 +134,7 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
     must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in headrooms)
     return Plan(
         fullness=fullness,
-        writable_bytes=_writable_bytes(headroom, fullness, usage),
+        writable_bytes=inf if _peers_have_more(limits, disks, usage, last) else _writable(headroom, fullness, usage),
         quota_bytes=quota_bytes,
         is_over_quota=until_quota_bytes <= 0,
         store_may_grow_bytes=store_may_grow_bytes,
@@ -198,12 +198,17 @@ def _fullness(headroom: _Headroom, last: Fullness) -> Fullness:
     return Fullness.NEARLY_FULL if headroom.until_full_bytes < headroom.size_bytes else Fullness.ROOMY
 
 
-def _writable_bytes(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
-    """The roomiest quorum decides, so that one full volume stops no cluster."""
-    deciding = sorted((own, *usage.peers))[: usage.quorum][-1]
-    if deciding == Fullness.ROOMY < own:
-        return inf
-    if Fullness.FULL in (deciding, own):
+def _peers_have_more(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> bool:
+    """One short disk stops no cluster. Writes that are under way make no difference: they will reach the peers too."""
+    if usage.peers.count(Fullness.ROOMY) < usage.quorum:
+        return False
+    at_rest = _headroom(limits, disks.store, disks, usage._replace(uncommitted_bytes=0), last)
+    return _fullness(at_rest, last.fullness) != Fullness.ROOMY
+
+
+def _writable(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
+    roomiest_quorum = sorted((own, *usage.peers))[: usage.quorum]
+    if Fullness.FULL in (own, *roomiest_quorum):
         return 0
     # Replicas grow equally, and the reports of the peers come too late for a burst. So this node's disk stands for all.
     until_full = headroom.until_full_bytes / COPIES + headroom.size_bytes / SLACK_PARTS

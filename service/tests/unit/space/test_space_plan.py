@@ -114,6 +114,10 @@ def test_roomiest_quorum_decides(free, peers, expected):
     assert planned(free, 400 - free, peers=peers, quorum=2).writable_bytes == (own if expected == "own" else expected)
 
 
+def test_burst_that_fills_the_leader_will_fill_its_roomy_peers_too():
+    assert planned(400, peers=(ROOMY, ROOMY), quorum=2, uncommitted_bytes=100 * MIB).writable_bytes == 0
+
+
 @pytest.mark.parametrize("fullness", Fullness)
 def test_report_carries_the_fullness_beside_its_other_flags(fullness):
     """Earlier releases read only the lower flags."""
