@@ -9,6 +9,8 @@ import os
 import socket
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from kvorum.peers.limits import CONNECT_TIMEOUT_S
+
 if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
@@ -31,7 +33,11 @@ async def dial(
     ``silence`` is a time, and a function that is called if TCP has no answer after that time; the dial goes on.
     Only TCP is timed: a kernel answers at once, however slow its process is with handshakes.
 
+    Only the resolver limits the time of the lookup. While the first name server is down, each lookup takes five
+    seconds, and succeeds.
+
     Raises:
+        TimeoutError: No connection stood `CONNECT_TIMEOUT_S` after the lookup.
         OSError: The name has no address, or none can be reached; this is the last one's error.
 
     Cancel:
@@ -41,18 +47,19 @@ async def dial(
     addresses = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     problem: OSError | None = None
     name = None if tls is None else host.rstrip(".")  # certificates name hosts without the final dot
-    for family, *_, address in addresses:
-        try:
-            sock = await _connect(loop, family, address, silence)
+    async with asyncio.timeout(CONNECT_TIMEOUT_S):
+        for family, *_, address in addresses:
             try:
-                return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
-            finally:
-                if not isinstance(loop, asyncio.BaseEventLoop):
-                    # Safety: libuv closes the descriptor. If the first write fails, uvloop forgets to tell `sock`,
-                    # which would close the number again later, when it belongs to another connection or to the log.
-                    sock.detach()
-        except OSError as failure:
-            problem = failure
+                sock = await _connect(loop, family, address, silence)
+                try:
+                    return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
+                finally:
+                    if not isinstance(loop, asyncio.BaseEventLoop):
+                        # Safety: libuv closes the descriptor. If the first write fails, uvloop forgets to tell `sock`,
+                        # which would close the number again later, when another connection or the log has it.
+                        sock.detach()
+            except OSError as failure:
+                problem = failure
     raise problem or OSError(f"{host} has no address")
 
 

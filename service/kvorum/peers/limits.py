@@ -7,7 +7,7 @@ from typing import Final
 from kvorum.core.limits import KEY_BYTES_CEILING
 
 CONNECT_TIMEOUT_S: Final = 3.0
-"""For name resolution and TCP connect: enough for one lost SYN, which is repeated after 1 s."""
+"""For TCP and TLS, once the name is resolved: enough for one lost SYN, which is repeated after 1 s."""
 
 HANDSHAKE_TIMEOUT_S: Final = 3.0
 """From the connection to the answer. A paused process accepts connections but never answers."""

@@ -253,8 +253,7 @@ class OutgoingLink:
             self._dialled = self._endpoints[self._peer]
             host, port = split_endpoint(self._dialled)
             silence = max(SILENT_S_MIN, SILENT_ROUND_TRIPS * self.round_trip_s), self._unanswered
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                _, connection = await dial(self._loop, self._new_connection, host, port, self._tls(), silence)
+            _, connection = await dial(self._loop, self._new_connection, host, port, self._tls(), silence)
         except TimeoutError:
             self._dials_failed += 1
             return f"no connection within {CONNECT_TIMEOUT_S} s"

@@ -151,10 +151,9 @@ class StreamReader:
         reader = asyncio.StreamReader(limit=_READ_BUFFER_BYTES, loop=loop)
         try:
             host, port = split_endpoint(self._endpoint)
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                transport, protocol = await dial(
-                    loop, lambda: asyncio.StreamReaderProtocol(reader, loop=loop), host, port, self._tls
-                )
+            transport, protocol = await dial(
+                loop, lambda: asyncio.StreamReaderProtocol(reader, loop=loop), host, port, self._tls
+            )
         except TimeoutError:
             self._fail(f"no connection within {CONNECT_TIMEOUT_S} s")
         except (OSError, ValueError) as error:

@@ -104,3 +104,14 @@ def test_connection_reset_before_its_first_write_is_closed_once(run, encrypted):
             assert all(os.fstat(other.fileno()) for other in others)
 
     run(work())
+
+
+async def test_address_that_drops_packets_ends_the_dial_after_its_time(monkeypatch):
+    """A full backlog drops SYNs."""
+    monkeypatch.setattr("kvorum.peers.dialling.CONNECT_TIMEOUT_S", 0.05)
+    with (
+        socket.create_server(("127.0.0.1", 0), backlog=0) as full,
+        socket.create_connection(full.getsockname()),
+        pytest.raises(TimeoutError),
+    ):
+        await dial(asyncio.get_running_loop(), asyncio.Protocol, *full.getsockname())

@@ -8,7 +8,7 @@ import socket
 import pytest
 
 from kvorum.core.ports import Greeting
-from kvorum.peers import link
+from kvorum.peers import dialling, link
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum.testing import find_free_ports
 from tests.support.waiting import eventually
@@ -121,13 +121,31 @@ async def test_peer_that_has_ended_is_reported_once(pair, refuses):
 
 async def test_peer_whose_address_is_silent_is_reported_before_a_dial_fails(pair, monkeypatch):
     """As when a pod is deleted: its process ends, and then its address."""
-    monkeypatch.setattr(link, "CONNECT_TIMEOUT_S", 600)
+    monkeypatch.setattr(dialling, "CONNECT_TIMEOUT_S", 600)
     pair.proxies[1].server.close()
     address = "127.0.0.1", pair.proxies[1].port
     with socket.create_server(address, backlog=0), socket.create_connection(address):  # a full backlog drops SYNs
         await pair.nodes[1].stop()
         await eventually(lambda: pair.owners[0].gone)
         assert pair.nodes[0].statistics()[1]["dials_failed"] == 0
+
+
+async def test_link_comes_up_although_each_lookup_takes_longer_than_a_dial_may(pair, monkeypatch):
+    """As while the first name server is down. The lookup moves the clock on."""
+    loop, skipped_s = asyncio.get_running_loop(), []
+    clock, look_up = loop.time, loop.getaddrinfo
+
+    async def slowly(host, port, **options):
+        if port == pair.proxies[1].port:
+            skipped_s.append(dialling.CONNECT_TIMEOUT_S + 2)
+        return await look_up(host, port, **options)
+
+    monkeypatch.setattr(loop, "time", lambda: clock() + sum(skipped_s))
+    monkeypatch.setattr(loop, "getaddrinfo", slowly)
+    pair.proxies[1].reset()
+
+    await eventually(lambda: len(pair.owners[0].up) >= 2)
+    assert skipped_s
 
 
 async def test_reset_of_all_connections_reports_nobody(pair):
