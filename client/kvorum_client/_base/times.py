@@ -79,6 +79,8 @@ REDIAL_S: Final = USUAL_REPLY_S + STATUS_OVERDUE_S
 """A dial is a round trip and a status. If it is overdue, another dial may reach another node."""
 REACHED_REDIAL_S: Final = SLOW_HANDSHAKE_S + SUSPECT_S
 """The same for a dial that has reached a node, which may only be busy with handshakes."""
+SLOW_LOOKUP_S: Final = REDIAL_S
+"""A lookup of a name is slow if it makes its dial overdue. Only the answer of a slow lookup is used again."""
 
 # --- trying again ---
 RETRY: Final = Backoff()
@@ -89,3 +91,5 @@ SPARE_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
 """After a failed dial that no call needs: to a discovered address, or for a further connection. It may never work."""
 SHUN: Final = Backoff(first_s=30.0, longest_s=600.0)
 """After a discovered address had no spare room, or refused the login. Each new try costs a busy node a handshake."""
+SLOW_ANSWER_KEPT_S: Final = SPARE_REST.longest_s
+"""How long the answer of a slow lookup is used: until the dial that follows the longest rest."""

@@ -14,16 +14,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
-import socket
 import ssl
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
-from kvorum_client._base.beside_gevent import is_patched
-from kvorum_client._base.lookup import in_own_thread
 from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S, STATUS_OVERDUE_S
 from kvorum_client._connections.connection import TurnedAwayError
+from kvorum_client._connections.names import Name, look_up
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, UnavailableError
 from kvorum_client.results import node_status
 
@@ -37,6 +35,8 @@ if TYPE_CHECKING:
 
 FIRST_ADDRESS: Final = ContextVar("first_address", default=0)
 """Which of a name's addresses is tried first. It is no argument, because a program's connector may stand in between."""
+NAMES: Final[ContextVar[dict[tuple[str, int], Name] | None]] = ContextVar("names", default=None)
+"""The lookups of the `Dialler` that dials, by host and port. It is no argument for the same reason."""
 
 
 async def connect_tcp(
@@ -58,19 +58,15 @@ async def connect_tcp(
 
 
 async def _addresses(host: str, port: int) -> list[str]:
-    """
-    Look a name up, in a thread of its own.
-
-    In the loop's few threads, a slow lookup would hold up other lookups, the program's own work, and the program's end.
-    """
     with contextlib.suppress(ValueError):
         ipaddress.ip_address(host)
         return [host]
-    if is_patched():
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    else:
-        found = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-    return [*dict.fromkeys(str(each[4][0]) for each in found)]
+    names = NAMES.get()
+    if names is None:
+        return await look_up(host, port)
+    if (host, port) not in names:
+        names[host, port] = Name(host, port)
+    return await names[host, port].addresses()
 
 
 class Monitor(NamedTuple):
@@ -144,6 +140,7 @@ class Dialler:
     ) -> None:
         self._address, self._monitor, self._timeout_s = address, monitor, timeout_s
         self._stream, self._new, self._on_open = stream, new, on_open
+        self._names: dict[tuple[str, int], Name] = {}
         self._redials: list[Dial] = []
         self._overdue: list[asyncio.Future[None]] = []
         """One for each caller whose dial is overdue. `leave` wakes these callers; a new dial still gets its time."""
@@ -255,6 +252,7 @@ class Dialler:
             return dial.connection
 
         FIRST_ADDRESS.set(first_address)
+        NAMES.set(self._names)
         connection = cast("Connection", (await self._stream(new))[1])
         dial.is_open = True
         dial.opened_at = now = asyncio.get_running_loop().time()
@@ -319,4 +317,5 @@ class Dialler:
     def abort(self) -> list[asyncio.Future[Any]]:
         """Dial no more; gives the tasks that are still to end."""
         self._closed = True
-        return [*map(self._discard, [*self.left])]
+        lookups = [lookup for name in self._names.values() for lookup in name.abort()]
+        return [*map(self._discard, [*self.left]), *lookups]

@@ -391,6 +391,7 @@ class NodePool:
         if self.all_connections or self._dialler.left or self._dialler.under_way or self._growth or self._reserving:
             return False
         self._ended = UnavailableError(f"{self.endpoint} is no member of the cluster any more", endpoint=self.endpoint)
+        self._dialler.abort()
         return True
 
     def hang_up(self) -> list[asyncio.Future[None]]:
