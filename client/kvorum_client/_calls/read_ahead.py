@@ -1,7 +1,8 @@
 """
 Keeps a watch's call under way whether or not the program reads, so that the position stays within the history.
 
-Each good reply sends the next call from a callback. A task runs only while the watch starts, connects or retries.
+Each good reply sends the next call from a callback, after a pause if no read waits for the reply's events. A task runs
+only while the watch starts, connects or retries.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import math
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from kvorum_client._base.times import DEAD_LINK_S
 from kvorum_client._connections.connection import look_at
 from kvorum_client.errors import HistoryGoneError, KvorumError
 
@@ -21,6 +23,13 @@ if TYPE_CHECKING:
 HELD_EVENTS: Final = 100
 HELD_BYTES: Final = 64 * 1024
 """A watch that holds so much for its next read makes no further call."""
+
+PAUSE_SHARE: Final = 0.1
+"""After a reply whose events no read waits for, the next call waits for this share of the node's retention."""
+PAUSE_S_MIN: Final = 0.5
+"""Half of the shortest retention that a node accepts, so it is safe while the retention is unknown."""
+PAUSE_S_MAX: Final = DEAD_LINK_S
+"""A watch without changes asks this often too."""
 
 NO_CHANGE: Final = "no change has arrived in time; the watch is still open"
 
@@ -45,6 +54,9 @@ class Calls(Protocol):
 
     def accept(self, answer: Any) -> list[Any]:
         """Move the position behind a good reply, and give its new events."""
+
+    def retention_s(self) -> float:
+        """How long the node keeps its history; 0 if that is unknown."""
 
     def hang_up(self) -> None:
         """Abandon the request in flight."""
@@ -104,8 +116,8 @@ class ReadAhead:
         """Whether the attempts have ended with an error since the latest good reply."""
         self._problem: BaseException | None = None
         """What a read raises once all events are handed out."""
-        self._first_call = calls.loop.call_soon(self._go_on, context=Context())
-        """A turn later, so that a watch that is made for polls sends no call for its own ranges."""
+        self._next_call = calls.loop.call_soon(self._go_on, context=Context())
+        """The first one comes a turn later, so that a watch that is made for polls sends no call for its own ranges."""
 
     async def begin(self) -> None:
         """Wait until the cluster has said at which version the watch starts."""
@@ -147,7 +159,7 @@ class ReadAhead:
 
     def hang_up(self) -> None:
         """Make no call until the next read."""
-        self._first_call.cancel()
+        self._next_call.cancel()
         pending, self._pending = self._pending, None
         self._calls.hang_up()
         if not self._calls.loop.is_closed():
@@ -216,6 +228,7 @@ class ReadAhead:
         """Have a call under way."""
         if self._pending is not None or self._problem is not None:
             return
+        self._next_call.cancel()
         if self._calls.reply is None:
             with contextlib.suppress(KvorumError):  # the task meets it again, and judges it
                 self._calls.ask()
@@ -239,13 +252,22 @@ class ReadAhead:
             return
         problem = pending.exception()
         if problem is None and pending.result().success:
-            self._has_failed = False
-            self._hold(self._calls.accept(pending.result()))
-            self._go_on()
+            self._take_reply(pending.result())
         elif pending is self._calls.reply:  # one call has failed, so a task takes over
             self._go_on()
         else:
             self._fail(problem)
+
+    def _take_reply(self, answer: Any) -> None:
+        """A watch that is catching up makes no pause: its position may be about to leave the history."""
+        self._has_failed = False
+        events = self._calls.accept(answer)
+        self._hold(events)
+        if events and not self._readers and not answer.has_more:
+            pause_s = min(max(PAUSE_SHARE * self._calls.retention_s(), PAUSE_S_MIN), PAUSE_S_MAX)
+            self._next_call = self._calls.loop.call_later(pause_s, self._go_on, context=Context())
+        else:
+            self._go_on()
 
     def _fail(self, problem: BaseException | None) -> None:
         """An error that no read waits for may have passed by the next read, so that read tries once more."""

@@ -106,6 +106,8 @@ class Watch:
         """
         The version up to which all events were yielded. Pass it as ``from_version`` to resume the watch.
 
+        The version also moves between reads, past the changes of other keys. So resume only a watch of the same keys.
+
         Without ``from_version``, it is None until the watch has started.
         """
         version = self._ahead.backlog.position[0]
@@ -299,6 +301,10 @@ class WatchCalls:
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
         self._caller.nodes.keep_probing()
+
+    def retention_s(self) -> float:
+        """How long the node keeps its history; 0 if that is unknown."""
+        return 0.0 if self._connection is None else self._connection.retention_s()
 
     def hang_up(self) -> None:
         """Abandon the request in flight."""

@@ -8,6 +8,7 @@ Nodes before 0.6.0 answer in order. There a connection belongs to one watch.
 from __future__ import annotations
 
 import asyncio
+import json
 import math
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from random import Random
 
 _WATCH: Final = Method("watch")
+_STATUS: Final = Method("getStatus")
 _REPLY_HEAD: Final = b"\x80\x01\0\x02\0\0\0\x05watch"
 _SEQUENCE: Final = slice(len(_REPLY_HEAD), len(_REPLY_HEAD) + 4)
 
@@ -46,6 +48,8 @@ class WatchConnection(Connection):
         """When watches began to wait here."""
         self._patience_s = IDLE_S
         self._timer: asyncio.TimerHandle | None = None
+        self._overview: asyncio.Future[Any] | None = None
+        self._retention_s = 0.0
 
     @property
     def is_watched(self) -> bool:
@@ -78,6 +82,17 @@ class WatchConnection(Connection):
         if not self._transport.is_closing():
             self._transport.write(message)
         return reply
+
+    def retention_s(self) -> float:
+        """How long the node keeps its history; 0 until it has told. The first call of this method asks the node."""
+        if self._overview is None and self.shares_watches and not self.retired:
+            self._overview = self._call_own(_STATUS, {"with_overview": True})
+            self._overview.add_done_callback(self._note_retention, context=Context())
+        return self._retention_s
+
+    def _note_retention(self, reply: asyncio.Future[Any]) -> None:
+        if reply.exception() is None:
+            self._retention_s = json.loads(reply.result().overview or "{}").get("retention_s", 0.0)
 
     def leave(self, reply: asyncio.Future[Any] | None) -> None:
         """A watch needs this connection no more, nor the reply to its call."""

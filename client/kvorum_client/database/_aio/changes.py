@@ -171,6 +171,8 @@ class AsyncChanges:
         """
         The version up to which all changes were yielded. Pass it as ``from_version`` to resume the watch.
 
+        The version also moves between reads, past the changes of other keys. So resume only a watch of the same keys.
+
         None until the watch has started. With ``initial``, None until the last existing key was yielded.
         """
         version = self._backlog.position[0]

@@ -452,7 +452,11 @@ class Changes:
 
     @property
     def version(self) -> int | None:
-        """The version up to which all changes were yielded. Pass it as ``from_version`` to resume the watch."""
+        """
+        The version up to which all changes were yielded. Pass it as ``from_version`` to resume the watch.
+
+        The version also moves between reads, past the changes of other keys. So resume only a watch of the same keys.
+        """
         return self.changes.version
 
     def __enter__(self) -> Self:
@@ -480,7 +484,7 @@ class Changes:
         Wait for the next change, for at most ``timeout`` seconds. None waits without a limit.
 
         With a timeout of 0 or less, only a change that has reached this process is returned. A change that was just
-        committed may still be on its way.
+        committed may still be on its way. So may one that was committed while an earlier change was unread.
 
         Raises:
             TimeoutError: No change came in time, also in an outage. A timeout loses no change, and costs no request.
