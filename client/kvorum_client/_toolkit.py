@@ -10,6 +10,7 @@ from kvorum_client._base import log_thread, usage
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
+from kvorum_client._base.pickling import refuses_plain_pickle
 from kvorum_client._base.reserve import Reserved
 from kvorum_client._calls.cache_templates import Change, Written, requests_of
 from kvorum_client._former import keep_former_paths
@@ -50,6 +51,7 @@ __all__ = [
     "parse_again",
     "pass_on",
     "position_of",
+    "refuses_plain_pickle",
     "requests_of",
     "transaction_beside",
     "usage",

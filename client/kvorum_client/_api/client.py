@@ -24,7 +24,7 @@ from kvorum_client._base.counters import as_amount
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, operation
 from kvorum_client._calls.cache import CacheCalls
-from kvorum_client._calls.calls import Settings
+from kvorum_client._calls.calls import STAYS_HERE, Settings
 from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._calls.inquiries import Inquiries
 from kvorum_client._calls.moments import Moments
@@ -156,6 +156,9 @@ class KvorumClient(Reads, Inquiries):
 
     def _new_caller(self, *arguments: Any, **options: Any) -> DirectCaller:
         return DirectCaller(*arguments, **options)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {"_stays_here": STAYS_HERE} | vars(self)
 
     async def __aenter__(self) -> Self:
         return self

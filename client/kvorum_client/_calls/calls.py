@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base import times
 from kvorum_client._base.inline import here
+from kvorum_client._base.pickling import RefusesAllPicklers
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
 from kvorum_client._calls.informants import Informants
@@ -206,6 +207,12 @@ if hasattr(os, "register_at_fork"):  # Windows does not fork
     os.register_at_fork(after_in_child=_Forks.add)
 
 
+STAYS_HERE: Final = RefusesAllPicklers(
+    "a database cannot be pickled or passed to another process, nor can a lock, a watch or a task that has used it: "
+    "pass the URL, and connect in that process; of a task or a job, pass task.name or job.id"
+)
+
+
 class Caller:
     """Carries calls out over the pools of all nodes."""
 
@@ -336,6 +343,9 @@ class Caller:
         if self._loop is not deadline.loop:
             self.bind(deadline.loop)
         return deadline
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {"_stays_here": STAYS_HERE} | vars(self)
 
     def bind(self, loop: asyncio.AbstractEventLoop) -> None:
         """Work on this loop from now on, or raise RuntimeError."""

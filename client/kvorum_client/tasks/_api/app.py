@@ -7,12 +7,12 @@ import functools
 import inspect
 import json
 import logging
-import sys
 import weakref
 from datetime import datetime
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
+from kvorum_client._toolkit import refuses_plain_pickle
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
 from kvorum_client.recipes import jobs
@@ -20,6 +20,7 @@ from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
 from kvorum_client.tasks._api.hooks import Hooks, must_take, with_job
+from kvorum_client.tasks._api.naming import former_name_of, name_of
 from kvorum_client.tasks._api.schedule_calls import ScheduleCalls
 from kvorum_client.tasks._logging import failures, scopes
 from kvorum_client.tasks._stored import joins, schema
@@ -55,6 +56,10 @@ PRIORITY_MAX: Final = 100
 LIMIT_MAX: Final = 1000
 _STORED: Final = ("queue", "priority", "key", "meta", "timeout")
 _PLAIN_CODECS: Final = {type(codec_named(name)): name for name in ("str", "bytes")}
+_STAYS_HERE: Final = refuses_plain_pickle(
+    "a Tasks app cannot be pickled or passed to another process, nor can its tasks, job handles and queues: "
+    "import the app in that process, and pass task.name to app.named, job.id to app.job, or queue.name to app.queue"
+)
 
 log: Final = logging.getLogger("kvorum")
 
@@ -67,8 +72,9 @@ class Task(Generic[P, R]):
         if not callable(given) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             msg = f"a task is a function that returns, not {function!r}; give options by name, as in task(name=...)"
             raise TypeError(msg)
+        self.app = app  # first, so that a pickler gets the app's advice
         functools.update_wrapper(self, function, updated=())
-        self.app, self.function, self.name, self.options = app, function, must_be_name(name), options
+        self.function, self.name, self.options = function, must_be_name(name), options
         self.is_async = inspect.iscoroutinefunction(function)
         first = next(iter(signature(function).parameters), None)
         if first in {"self", "cls"}:
@@ -294,10 +300,15 @@ class Tasks(ScheduleCalls):
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """A function that looks up an unregistered task by name. If it returns None, other workers get the jobs."""
         self._hooks = Hooks(self.tasks)
+        self._former_names: dict[str, str] = {}
+        """The present name for each default name that an earlier release gave otherwise in this process."""
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
         self._probe = jobs.new_id()
         self._checked: weakref.WeakSet[object] = weakref.WeakSet()
+
+    def __getstate__(self) -> dict[str, Any]:
+        return {"_stays_here": _STAYS_HERE} | vars(self)
 
     @property
     def db(self) -> Database:
@@ -337,13 +348,20 @@ class Tasks(ScheduleCalls):
         rules = options_of(**options)
         if function is None:
             return functools.partial(self._task, name=name, **options)
-        task = self.task_class(self, function, name or _name_of(function), rules)
+        task = self.task_class(self, function, name or name_of(function), rules)
         known = self.tasks.get(task.name)
         if task.name in self._hooks.failures or (known is not None and not _is_reloaded(known.function, function)):
             msg = f"there is a task {task.name!r} already: give one of them another name, as in task(name=...)"
             raise ValueError(msg)
         self.tasks[task.name] = task
+        if not name:
+            self._keep_former_name(function, task.name)
         return task
+
+    def _keep_former_name(self, function: Any, name: str) -> None:
+        """A worker that was started like this process has run the jobs of that name, and goes on doing so."""
+        if (former := former_name_of(function)) != name:
+            self._former_names[former] = name
 
     @functools.cached_property
     def task(self) -> Decorator:
@@ -400,12 +418,14 @@ class Tasks(ScheduleCalls):
         rules = options_of(attempts=attempts, timeout=timeout)
         if hook is None:
             return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
-        task = self.task_class(self, with_job(self.job, hook), name or _name_of(hook), rules)
+        task = self.task_class(self, with_job(self.job, hook), name or name_of(hook), rules)
         known = self.tasks.get(task.name) or self._hooks.failures.get(task.name)
         if known is not None and (task.name in self.tasks or not _is_reloaded(known.function, hook)):
             msg = f"there is a task or hook {task.name!r} already: give it another name, as in on_failure(name=...)"
             raise ValueError(msg)
         self._hooks.failures[task.name] = task
+        if not name:
+            self._keep_former_name(hook, task.name)
         return hook
 
     def carry(
@@ -449,7 +469,10 @@ class Tasks(ScheduleCalls):
 
     def find(self, name: str) -> Task[..., Any] | None:
         """Return the task of this name, or None if this program does not have it."""
-        return self.tasks.get(name) or self._hooks.failures.get(name) or self.resolve(name)
+        return self._registered(name) or self._registered(self._former_names.get(name, name)) or self.resolve(name)
+
+    def _registered(self, name: str) -> Task[..., Any] | None:
+        return self.tasks.get(name) or self._hooks.failures.get(name)
 
     def schedule(
         self,
@@ -585,17 +608,8 @@ def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signatu
 
 def _is_reloaded(old: Any, new: Any) -> bool:
     """Lambdas, closures, partials and bound methods share their names with others; a module's function does not."""
-    name = _name_of(new)
-    return name == _name_of(old) and "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
-
-
-def _name_of(function: Any) -> str:
-    """A script has the name under which a worker imports it."""
-    module = getattr(function, "__module__", None)
-    if module == "__main__":
-        main = sys.modules[module]
-        module = getattr(main.__spec__, "name", None) or inspect.getmodulename(getattr(main, "__file__", "")) or module
-    return f"{module}.{getattr(function, '__qualname__', type(function).__name__)}"
+    name = name_of(new)
+    return name == name_of(old) and "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
 
 
 def _whole(name: str, given: Any, least: int, most: int) -> int:

@@ -17,6 +17,7 @@ import sys
 from typing import TYPE_CHECKING, Final, Self, TypeAlias
 
 from kvorum_client.tasks._api.app import Tasks
+from kvorum_client.tasks._api.naming import importable_name
 from kvorum_client.tasks._api.settings import UsageError
 from kvorum_client.tasks._logging.failures import variables_of
 from kvorum_client.tasks._processes.inherited import lost_threads
@@ -67,6 +68,8 @@ class Program:
     variables: dict[str, str] = dataclasses.field(default_factory=lambda: dict(os.environ))
     path: list[str] = dataclasses.field(default_factory=lambda: [*map(str, sys.path)])
     arguments: list[str] = dataclasses.field(default_factory=lambda: [*sys.argv])
+    former_names: dict[str, str] = dataclasses.field(default_factory=dict)
+    """Those of the parent's tasks. They depend on how the parent was started, so a child cannot find them itself."""
 
     @classmethod
     def named(cls, loader: Loader) -> Self:
@@ -90,6 +93,10 @@ class Program:
                         return cls(pickle.dumps(f"{name}:{key}"), script, is_guessed=True)
         return None
 
+    def with_names_of(self, app: Tasks) -> Self:
+        """The same, for children that run every job which this app finds a task for."""
+        return dataclasses.replace(self, former_names=app._former_names)  # noqa: SLF001 - of this package
+
     def load(self) -> Tasks:
         """Import it into this process."""
         sys.argv[:] = self.arguments
@@ -100,6 +107,7 @@ class Program:
         if not isinstance(app, Tasks):
             msg = f"load must return the kvorum.Tasks, not {type(app).__name__}"
             raise UsageError(msg)
+        app._former_names |= self.former_names  # noqa: SLF001 - of this package
         return app
 
     def traits(self, app: Tasks) -> dict[str, object]:
@@ -127,7 +135,7 @@ def _script() -> tuple[str, str] | None:
     with contextlib.suppress(OSError, TypeError):
         if re.search(r"""(?m)^if __name__ == ["']__main__["']""", inspect.getsource(main)):
             file = inspect.getfile(main)
-            return getattr(main.__spec__, "name", None) or inspect.getmodulename(file) or "__script__", file
+            return importable_name(vars(main)) or "__script__", file
     return None
 
 

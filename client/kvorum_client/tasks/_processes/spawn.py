@@ -69,7 +69,7 @@ def fork_server(
                     msg = "no module that can be imported has the app: call work with load="
                     raise _TrialError(msg)
                 log.info("%seach child imports the program itself", why and f"{why}, so ")
-                server = undo.enter_context(_spawned(program, settings.level))
+                server = undo.enter_context(_spawned(program.with_names_of(app), settings.level))
                 _try(server, program, traits, math.inf if is_asked else TRIAL_S, is_stopped)
             except _TrialError as problem:
                 if is_asked:
