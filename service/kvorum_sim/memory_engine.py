@@ -19,7 +19,7 @@ from kvorum_sim.volume import StoreFolder
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from kvorum.core.ports import View, WriteBatch
+    from kvorum.core.ports import OwnedView, WriteBatch
     from kvorum_sim.tables import Tables
 
 WRITE_BUFFER_BATCHES: Final = 4096
@@ -101,6 +101,10 @@ class _FrozenView:
     def __init__(self, frozen: _Map, folder: StoreFolder) -> None:
         self.folder = folder
         self._map = frozen
+
+    def close(self) -> None:
+        """Any later read fails, as with RocksDB."""
+        self.__dict__.pop("_map", None)
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
@@ -200,17 +204,20 @@ class MemoryEngine:
         if self._map.watched:
             self._map = self._map.copy()
         self._map.apply(batch.changes)
-        self._unflushed.append(batch.changes)
+        self._buffer(batch.changes)
+
+    def _buffer(self, changes: list[_Change]) -> None:
+        self._unflushed.append(changes)
         self.written_batches += 1
         if self.tables is not None:
-            self.tables.unflushed_bytes += _bytes_of([batch.changes])
+            self.tables.unflushed_bytes += _bytes_of([changes])
         if len(self._unflushed) >= WRITE_BUFFER_BATCHES or (self.tables is not None and self.tables.is_buffer_full):
             self.refusing = self.full
             if not self.full:
                 self.flush()
 
-    def snapshot(self) -> View:
-        """A view that stays as it is now until dropped."""
+    def snapshot(self) -> OwnedView:
+        """A view that stays as it is now."""
         self._map.watched = True
         return _FrozenView(self._map, self.folder)
 

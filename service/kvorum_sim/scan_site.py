@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator
 
     from kvorum.core.ids import NodeId
-    from kvorum.core.ports import View
+    from kvorum.core.ports import OwnedView
     from kvorum.integrity.scan import Scan
     from kvorum.storage.table_spans import TableSpan
     from kvorum_sim.process_loop import ProcessLoop
@@ -119,11 +119,11 @@ class _Volume:
     def has_ample_space(self) -> bool:
         return self._process.site.next_store_may_take_bytes() > 0
 
-    def view(self) -> View:
+    def view(self) -> OwnedView:
         return self._process.staging.engine.snapshot()
 
-    def empty_cache(self) -> None:
-        pass
+    def empty_cache(self) -> Generator[None, None, None]:
+        yield from ()
 
     def check(self) -> Generator[int, None, None]:
         yield 1

@@ -33,7 +33,7 @@ class SmallVolume:
 
 
 class SmallSite:
-    """Measures the files of one process, as `storage.free_space.DiskGauge` does."""
+    """Measures the files of one process, as `storage.disk_gauge.DiskGauge` does."""
 
     def __init__(
         self,

@@ -18,8 +18,8 @@ from kvorum.space.sizes import sizes
 from kvorum.space.usage import Limits
 from kvorum.space.watch import SpaceWatch
 from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.storage.disk_gauge import DiskGauge
 from kvorum.storage.engines import open_engine
-from kvorum.storage.free_space import DiskGauge
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.config.settings import Settings
+    from kvorum.core.ids import NodeId
     from kvorum.storage.data_directory import DataDirectory
 
 
@@ -59,13 +60,7 @@ class NodeFiles:
             is_awaited: Whether another process waits to take the directory over.
             needs_ports: Whether to refuse at once if a port is taken.
         """
-        limits, gauge = Limits.of(settings, embedded=embedded), DiskGauge(settings.data_directory)
-        self.sizes = sizes(settings, limits, gauge, embedded=embedded)
-        self.space = SpaceWatch(limits, self.sizes, gauge, logger)
-        engine = settings.database.engine
-        tuning = replace(engine_tuning(settings, self.sizes, self.space), is_awaited=is_awaited)
-        # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
-        segment_bytes = int(self.sizes.segment_bytes * (1 - head_start(settings.node_id) / 8))
+        engine, limits = settings.database.engine, Limits.of(settings, embedded=embedded)
         with ExitStack() as undo:
             self.directory = directory = open_directory(settings)
             undo.callback(directory.close)
@@ -78,13 +73,17 @@ class NodeFiles:
             if needs_ports:
                 check_ports(settings)
             directory.tidy()
+            gauge = DiskGauge(directory.path, lambda: directory.state_path)
+            self.sizes = sizes(settings, limits, gauge, embedded=embedded)
+            self.space = SpaceWatch(limits, self.sizes, gauge, logger)
+            tuning = replace(engine_tuning(settings, self.sizes, self.space), is_awaited=is_awaited)
             self.stores = StagedStores(directory, lambda path: open_engine(engine, path, tuning))
             undo.callback(self.stores.close)
             self.executor = KvStoreExecutor(self.stores.engine)
             self._log_calls = pinned(directory.pin)
             self.log = SegmentedLog.open(
                 directory.log_path,
-                segment_bytes=segment_bytes,
+                segment_bytes=_staggered(self.sizes.segment_bytes, settings.node_id),
                 run_on_loop=run_on_loop,
                 fail=fail,
                 system=self._log_calls,
@@ -110,6 +109,11 @@ class NodeFiles:
         """Raise `DirectoryLostError` if the data directory was deleted, moved or replaced; from any thread."""
         self.directory.pin.check()
         self._log_calls.check()
+
+
+def _staggered(segment_bytes: int, node_id: NodeId) -> int:
+    """All nodes write the same: with segments of one size they would all stop for a new file in the same moment."""
+    return int(segment_bytes * (1 - head_start(node_id) / 8))
 
 
 def _check_start(settings: Settings, directory: DataDirectory, contents: Contents) -> None:

@@ -54,6 +54,7 @@ def consensus_settings(settings: Settings, retain_bytes: int, *, embedded: bool)
             session_idle_s=settings.sessions.idle_timeout_seconds,
             sessions_max=settings.sessions.max_sessions,
             erase_after_s=settings.mvcc.erase_after_seconds,
+            sweeps_in_spare_time=not embedded,
         ),
         time=TimeSettings(count_downtime=counts_downtime, machine_clock=embedded and counts_downtime),
         retain_entries=settings.wal.retain_entries,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import structlog
@@ -18,7 +19,8 @@ from kvorum.core.errors import ErrorCode, OutOfSpaceError, Refusal
 from kvorum.observe.metrics import Metric, gauge, render
 from kvorum.space.plan import lacks_space
 from kvorum.space.usage import Limits
-from kvorum.storage.free_space import DiskGauge
+from kvorum.storage.data_directory import store_path
+from kvorum.storage.disk_gauge import DiskGauge
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -72,7 +74,7 @@ class _Waiting:
 
     def __init__(self, settings: Settings, error: OutOfSpaceError) -> None:
         self.reason = str(error)
-        self._gauge = DiskGauge(settings.data_directory)
+        self._gauge = DiskGauge(settings.data_directory, partial(store_path, settings.data_directory))
         self._free_bytes = 0
         self._lacks_bytes = False
         self._settings = settings
@@ -80,9 +82,9 @@ class _Waiting:
 
     def look(self) -> bool:
         """Measure the free space; returns whether it is worth another attempt."""
-        disk = self._gauge.disks().directory
-        self._free_bytes = disk.free_bytes
-        self._lacks_bytes = lacks_space(Limits.of(self._settings), disk, has_lacked=self._lacks_bytes)
+        disks, limits = self._gauge.disks(), Limits.of(self._settings)
+        self._free_bytes = min(disk.free_bytes for disk in disks)
+        self._lacks_bytes = any(lacks_space(limits, disk, has_lacked=self._lacks_bytes) for disk in disks)
         return not self._lacks_bytes
 
     def _lacks_inodes(self) -> bool:
@@ -138,7 +140,7 @@ class _Waiting:
         yield gauge(
             "kvorum_volume_free_bytes",
             "Bytes that the node may still use. Space that is reserved for the superuser does not count.",
-            self._free_bytes,
+            self._gauge.disks().directory.free_bytes,
         )
 
     # --- observe.admin.AdminOperations ---

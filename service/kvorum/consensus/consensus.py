@@ -23,6 +23,7 @@ from kvorum.consensus.expiry.stale_deadlines import StaleDeadlines
 from kvorum.consensus.expiry.timekeeper import Timekeeper
 from kvorum.consensus.expiry.wall_clocks import WallClocks
 from kvorum.consensus.health import Health
+from kvorum.consensus.loop.spare_time import SpareTime
 from kvorum.consensus.loop.tasks import create_task
 from kvorum.consensus.loop.ticker import TICK_S, Ticker
 from kvorum.consensus.requests.proposals import Proposals
@@ -44,6 +45,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.consensus.upkeep.retention import RetainedState
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
@@ -213,6 +215,9 @@ class Consensus:
             early,
             dependencies.damage,
         )
+        self._spare_time = SpareTime(
+            dependencies.loop, self._sweep_on, partial(self._work_done, dependencies.scheduler)
+        )
 
     # --- life ---
 
@@ -338,15 +343,29 @@ class Consensus:
         self.proposals.flush()
         self.renewals.flush()
         self.reads.flush()
-        if not (self.applier.stalled or self.timekeeper.has_backlog):  # these would only add to the engine's work
+        if self._may_do_upkeep():
             self.retention.tick(now)
             self.upkeep.tick(now)
             self.proposals.grouping.pause_s_per_byte = self.upkeep.pause_s_per_byte
+            if self._store.sweeper.active and self.settings.retention.sweeps_in_spare_time:
+                self._spare_time.use()
         self.stale_deadlines.tick(now, urgent=self.standing.space.plan.is_full)
         if now >= self._forget_at:
             self._forget_at = now + FORGET_S
             store = self._store
             self.cutter.forget(store.low_watermark, store.last_commit_version, now, self.upkeep.erase_pause_s())
+
+    def _may_do_upkeep(self) -> bool:
+        """While the engine is behind, upkeep would only add to its work."""
+        return not (self.applier.stalled or self.timekeeper.has_backlog)
+
+    def _sweep_on(self) -> bool:
+        return not self._stopped and self.standing.is_participating and self._may_do_upkeep() and self.upkeep.sweep_on()
+
+    def _work_done(self, scheduler: Scheduler) -> tuple[Index, Index, float]:
+        """Changes with each write and each read."""
+        machine = self.standing.machine
+        return machine.last_index if machine else 0, self.standing.applied_index, scheduler.reading_s
 
     def _may_have_deadlines(self) -> bool:
         """After a restart they may all be in the part of the log that is not applied yet."""
@@ -382,6 +401,8 @@ class Consensus:
         )
         if plan.must_trim_log and standing.machine is not None and not (standing.installing or self._stopped):
             self.cutter.cut(margin=False)  # that needs no quorum, and no free space
+        if self._store.files().has_orphans and self.applier.has_space and not standing.damage.may_be_in_table:
+            self.applier.flush_now()
 
     def _plan_space(self) -> Plan:
         standing, linked = self.standing, self.contacts.linked()

@@ -63,6 +63,14 @@ class View(Protocol):
         ...
 
 
+class OwnedView(View, Protocol):
+    """A view that keeps the store's files of its moment. Whoever has taken it closes it."""
+
+    def close(self) -> None:
+        """Release the files, even if a traceback or an iterator still refers to this view. No read may follow."""
+        ...
+
+
 @dataclass(frozen=True, slots=True)
 class EngineStatistics:
     """Cheap figures, never a scan; estimates are enough (contract section 7)."""
@@ -94,6 +102,8 @@ class EngineFiles(NamedTuple):
     """What is only in memory so far."""
     is_writing: bool = False
     """Whether a flush or a compaction is writing files that ``bytes`` does not count yet."""
+    has_orphans: bool = False
+    """Replaced files may be on the disk although nobody reads them. The next `StorageEngine.flush` deletes them."""
 
 
 class StorageEngine(View, Protocol):
@@ -127,8 +137,8 @@ class StorageEngine(View, Protocol):
         """
         ...
 
-    def snapshot(self) -> View:
-        """A view that stays as it is now until dropped."""
+    def snapshot(self) -> OwnedView:
+        """A view that stays as it is now."""
         ...
 
     def flush(self) -> None:

@@ -97,6 +97,12 @@ def with_advice(error: BaseException, advice: str) -> BaseException:
     return DamagedDataError(finding, f"the data of this node is damaged: {finding.cause}; {advice}")
 
 
+def _drop_frames(error: BaseException | None) -> None:
+    """The frames of a failed read hold its iterators, and those hold tables. The finding says all that is of use."""
+    while error is not None:
+        error.__traceback__, error = None, error.__context__
+
+
 class Damage:
     """
     Implements `core.damage.DamageMonitor`. Whoever fails to read a file shows the error to `report_if_damage`.
@@ -166,6 +172,7 @@ class Damage:
         """Mark the node if damage has caused an error; returns whether it has."""
         if (finding := damage_behind(error)) is None:
             return False
+        _drop_frames(error)
         # A long read may still use a store that a snapshot has replaced.
         folder = finding.file.partition("/")[0]
         if folder == self._files.store or not STORE_NAME.fullmatch(folder):

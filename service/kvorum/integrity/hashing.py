@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import StorageFailedError
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.base.applier import Applier
     from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.core.ids import Index
-    from kvorum.core.ports import View
+    from kvorum.core.ports import OwnedView
     from kvorum.statemachine.executor import KvStoreExecutor
 
 WAIT_S: Final = 5.0
@@ -43,7 +44,7 @@ class StateHasher:
         fail: Callable[[BaseException], None],
         report: Callable[[BaseException], object] = lambda _: None,
         table_ends: Callable[[], list[tuple[bytes, int]]] = list,
-        take_view: Callable[[], View] | None = None,
+        take_view: Callable[[], OwnedView] | None = None,
     ) -> None:
         """``report`` hears of a failed read at once. ``fail`` hears of it after the caller, and may end the process."""
         self._report = report
@@ -103,20 +104,21 @@ class StateHasher:
         view = self._take_view() if wanted is None else await self._view_at(wanted)
         if view is None:
             return None
-        self._tables = self._table_ends()
-        steps = hash_state(view)
-        while (found := await self._scheduler.next_of(steps, None)) is None:
-            self.slices_total += 1
-            if isinstance(view, IteratorView):
-                self._position = view.position()
+        with closing(view):
+            self._tables = self._table_ends()
+            steps = hash_state(view)
+            while (found := await self._scheduler.next_of(steps, None)) is None:
+                self.slices_total += 1
+                if isinstance(view, IteratorView):
+                    self._position = view.position()
         return found
 
-    async def _view_at(self, wanted: Index) -> View | None:
+    async def _view_at(self, wanted: Index) -> OwnedView | None:
         if self._executor.applied_index == wanted:
             return self._take_view()
         if self._executor.applied_index > wanted:
             return None
-        reached: asyncio.Future[View] = asyncio.get_running_loop().create_future()
+        reached: asyncio.Future[OwnedView] = asyncio.get_running_loop().create_future()
 
         def take() -> None:
             if not reached.done():

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
-    from kvorum.core.ports import Greeting, View
+    from kvorum.core.ports import Greeting, OwnedView
     from kvorum.integrity.damage import Damage
     from kvorum.integrity.scan_ports import Host, Mark
     from kvorum.storage.data_directory import DataDirectory
@@ -61,7 +61,7 @@ class Volume(Files, Protocol):
         """Whether the disk can afford the tables that a view keeps."""
         ...
 
-    def view(self) -> View:
+    def view(self) -> OwnedView:
         """A view that fills no cache."""
         ...
 
@@ -191,7 +191,7 @@ class _Store:
         applier.stop_at(index, reached)
         return partial(applier.forget_stop, reached)
 
-    def view(self) -> View:
+    def view(self) -> OwnedView:
         return self._volume.view()
 
     def report_if_damage(self, error: BaseException) -> bool:
@@ -210,11 +210,11 @@ class _Files:
     def has_ample_space(self) -> bool:
         return self._node.consensus.standing.space.plan.is_ample
 
-    def view(self) -> View:
+    def view(self) -> OwnedView:
         return _engine(self._node).uncached_snapshot()
 
-    def empty_cache(self) -> None:
-        _engine(self._node).empty_cache()
+    def empty_cache(self) -> Generator[None, None, None]:
+        return _engine(self._node).empty_cache()
 
     def check(self) -> Generator[int, None, None]:
         return check_files(self._node.directory, self._node.stores, self._node.log)

@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
-    from kvorum.core.ports import View
+    from kvorum.core.ports import OwnedView
     from kvorum.integrity.scan_state import Replica
     from kvorum.storage.table_spans import TableSpan
 
@@ -84,7 +84,7 @@ class Store(Protocol):
         """Call back when a later index is applied, or a snapshot has passed it. Returns a call that cancels this."""
         ...
 
-    def view(self) -> View:
+    def view(self) -> OwnedView:
         """A view that fills no cache."""
         ...
 
@@ -104,8 +104,8 @@ class Mark(Protocol):
 class Files(Protocol):
     """This node's files. Each step of a generator blocks, and any thread may take it."""
 
-    def empty_cache(self) -> None:
-        """Empty the engine's cache, whose blocks would hide damage in their files."""
+    def empty_cache(self) -> Generator[None, None, None]:
+        """Empty the engine's cache, whose blocks would hide damage in their files. These steps don't block."""
         ...
 
     def check(self) -> Generator[int, None, None]:

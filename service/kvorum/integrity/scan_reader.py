@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from structlog.typing import FilteringBoundLogger
 
-    from kvorum.core.ports import View
+    from kvorum.core.ports import OwnedView
     from kvorum.integrity.scan_ports import Files, Host, Store
     from kvorum.integrity.scan_state import Round
     from kvorum.statemachine.upkeep.pieces import Piece
@@ -155,14 +155,15 @@ class Reader:
                 view = self._store.view()
         self._start(order, self._read_piece(order, view))
 
-    async def _read_piece(self, order: Order, view: View | None) -> Answer:
+    async def _read_piece(self, order: Order, view: OwnedView | None) -> Answer:
         if view is None:
             self._misses += 1
             if self._misses >= MISSES_MAX:
                 self._stay_out("the leader's orders come too late")
             return Answer()
         self._misses = 0
-        piece = await self._walk.read(view, order.begin)
+        with closing(view):
+            piece = await self._walk.read(view, order.begin)
         self._read = order, piece
         return Answer(piece.reached)
 

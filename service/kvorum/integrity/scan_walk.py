@@ -67,18 +67,24 @@ class Walk:
         if not self._has_checked_files:
             await self._in_thread(self._files.check())
             self._unread = set(await self._host.in_thread(self._files.tables))
-            self._files.empty_cache()
+            await self._empty_cache()
             self._has_checked_files = True
         if self._must_fetch(begin):
             await self._fetch_from(begin)
         self._limit = self._horizon
+
+    async def _empty_cache(self) -> None:
+        with closing(self._files.empty_cache()) as steps:
+            for _ in steps:
+                self._count_work()
+                await self._rest()
 
     def end_piece_at(self, key: bytes) -> None:
         """A peer has stopped at this key, so nobody will ask for the rows beyond."""
         self._limit = min(self._limit, key)
 
     async def read(self, view: View, begin: bytes) -> Piece:
-        """Read a piece until it is full or its view must go. The caller drops the view then."""
+        """Read a piece until it is full or its view must go. The caller closes the view then."""
         self._wake()
         self.tails.note(view, begin)
         with closing(Piece(view, begin)) as piece:

@@ -78,7 +78,9 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
         stack.callback(engine.close)
         executor = KvStoreExecutor(engine)
         _apply(log, executor, engine, last_index)
-        for chunk in Export(executor.view(), manifest_of(directory.cluster_id, log, last_index)).chunks():
+        view = executor.view()
+        stack.callback(view.close)
+        for chunk in Export(view, manifest_of(directory.cluster_id, log, last_index)).chunks():
             if chunk is not None:
                 yield chunk
 

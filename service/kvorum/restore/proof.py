@@ -79,7 +79,8 @@ def prove(chunks: Iterable[bytes], scratch: Path, tail: Tail | None = None) -> P
             else:
                 batch.delete(key)
         engine.write(batch)
-        [end] = deque(Export(engine.snapshot(), manifest).chunks(), 1)
+        with closing(engine.snapshot()) as view:
+            [end] = deque(Export(view, manifest).chunks(), 1)
         if end != original.end:
             message = "the restored store has another hash than the one that was saved"
             raise StorageFailedError(message)
@@ -91,6 +92,7 @@ def prove(chunks: Iterable[bytes], scratch: Path, tail: Tail | None = None) -> P
 
 
 def _hash(engine: StorageEngine) -> str:
-    [hashed] = deque(hash_state(engine.snapshot()), 1)
+    with closing(engine.snapshot()) as view:
+        [hashed] = deque(hash_state(view), 1)
     assert hashed is not None
     return hashed[1]

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
 from kvorum.core.entries import EntryKind
@@ -58,10 +58,11 @@ if TYPE_CHECKING:
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index, Term
     from kvorum.core.operations import Applied, WriteOperation
-    from kvorum.core.ports import EngineFiles, StorageEngine, View
+    from kvorum.core.ports import EngineFiles, OwnedView, StorageEngine
     from kvorum.statemachine.expiry.expiry import Lease
     from kvorum.statemachine.sessions.journal import JournalBounds
 
+_Step = TypeVar("_Step")
 _Steps: TypeAlias = "Iterator[list[Applied | Refusal | None] | None]"
 
 EVERYTHING: Final = (b"", b"\xff")
@@ -92,6 +93,14 @@ class ExecutorStatistics:
     """Identified writes that had been decided before and changed nothing."""
     rows_swept: int = 0
     """Rows that the sweep removed."""
+
+
+def _closing_after(steps: Iterator[_Step], view: OwnedView) -> Iterator[_Step]:
+    """Closes the view when the steps end, fail or are dropped."""
+    try:
+        yield from steps
+    finally:
+        view.close()
 
 
 class KvStoreExecutor:
@@ -204,8 +213,8 @@ class KvStoreExecutor:
         """The engine that reads show. During the switch to a new store, the staging area names that one already."""
         return self._engine
 
-    def view(self) -> View:
-        """All rows as they are now, groups whole, until dropped: what a snapshot is made of (`transfer.Export`)."""
+    def view(self) -> OwnedView:
+        """All rows as they are now, groups whole: what a snapshot is made of (`transfer.Export`)."""
         return self._engine.snapshot()
 
     # --- apply --------------------------------------------------------------------------------------------------------
@@ -474,11 +483,11 @@ class KvStoreExecutor:
             rows = PastRange(view, clears, version).rows(begin, end, reverse=query.reverse)
             if backlog.since <= at < backlog.until:
                 rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at, past=True)
-            return scan_range(view, query, rows, None)
+            return _closing_after(scan_range(view, query, rows, None), view)
         rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
         if backlog.since <= at < backlog.until:
             rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at)
-        return scan_range(view, query, rows, version, clears)
+        return _closing_after(scan_range(view, query, rows, version, clears), view)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:
         """At most ``limit`` leases with ids above ``after``, ascending."""
@@ -499,7 +508,8 @@ class KvStoreExecutor:
 
         Writes may go on meanwhile; the view is a snapshot.
         """
-        return hash_state(self._engine.snapshot())
+        view = self._engine.snapshot()
+        return _closing_after(hash_state(view), view)
 
     def estimate_live_keys(self, engine_rows: int) -> int:
         """

@@ -35,6 +35,7 @@ from kvorum.storage.rocksdb import (
     EngineTuning,
     IteratorView,
     first_keys,
+    give_flush_a_row,
     meaning,
     misuse,
     must_not_be_stopped,
@@ -47,10 +48,10 @@ from kvorum.storage.rocksdb import (
 from kvorum.storage.rocksdb_compactor import Compactor
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Generator, Iterator, Sequence
     from pathlib import Path
 
-    from kvorum.core.ports import EngineFiles, EngineStatistics, View, WriteBatch
+    from kvorum.core.ports import EngineFiles, EngineStatistics, OwnedView, WriteBatch
 
 _NOT_FOUND: Final = 1
 """RocksDB's status code of a missing key."""
@@ -188,7 +189,7 @@ class AiorocksdbEngine:
         setattr(self._write_options, "disableWAL ", True)
         self._write_options.no_slowdown = True
         self._tables = _Tables(database.native)
-        self.views: WeakSet[View] = WeakSet()
+        self.views: WeakSet[OwnedView] = WeakSet()
         self._compactor = Compactor(path, self._tables, tuning)
 
     @classmethod
@@ -252,14 +253,15 @@ class AiorocksdbEngine:
         batch.spent = True
         self._settle(self._database.native.write(self._write_options, batch))
 
-    def snapshot(self) -> View:
-        """A view of the current state. It keeps memtables and files alive, so drop it when done."""
+    def snapshot(self) -> OwnedView:
+        """A view of the current state. It keeps memtables and files alive, so close it when done."""
         return IteratorView(_Cursor(self._database), self._path, self.views)
 
-    def empty_cache(self) -> None:
+    def empty_cache(self) -> Generator[None, None, None]:
         """The package cannot do that."""
+        yield
 
-    def uncached_snapshot(self) -> View:
+    def uncached_snapshot(self) -> OwnedView:
         """As `snapshot`: the package cannot go past the cache."""
         return self.snapshot()
 
@@ -272,6 +274,8 @@ class AiorocksdbEngine:
             StorageFailedError: The disk failed.
         """
         must_not_be_stopped(self)
+        if self._compactor.take_orphans():
+            give_flush_a_row(self)
         database = self._database
         self._settle(database.native.flush(FlushOptions(), [database.family]))
 

@@ -515,6 +515,12 @@ def refuse_algorithm(path: Path, recorded: str, wanted: str) -> None:
         raise StartupError(msg)
 
 
+def store_path(path: Path) -> Path:
+    """The directory of the store, in a data directory that is not open."""
+    name, _, _ = _read_store(path)
+    return path / name
+
+
 def check_engine(path: Path, wanted: str) -> None:
     """
     Check that a storage engine can read the store of a data directory; changes nothing.

@@ -11,17 +11,18 @@ from kvorum.core.errors import StartupError
 from kvorum.core.ports import StorageEngine
 
 if TYPE_CHECKING:
+    from collections.abc import Generator
     from pathlib import Path
     from weakref import WeakSet
 
-    from kvorum.core.ports import View
+    from kvorum.core.ports import OwnedView
     from kvorum.storage.rocksdb import EngineTuning
 
 
 class Engine(StorageEngine, Protocol):
     """What an engine offers beside the port."""
 
-    views: WeakSet[View]
+    views: WeakSet[OwnedView]
     """The views that are not dropped yet. They need the store's files, even after `close`."""
 
     @classmethod
@@ -52,12 +53,12 @@ class Engine(StorageEngine, Protocol):
         """The size of each table in use, by the table's number; from any thread."""
         ...
 
-    def uncached_snapshot(self) -> View:
+    def uncached_snapshot(self) -> OwnedView:
         """As `snapshot`, but it fills no cache, if the binding allows that."""
         ...
 
-    def empty_cache(self) -> None:
-        """Have the next read of each block go to its file, if the binding allows that."""
+    def empty_cache(self) -> Generator[None, None, None]:
+        """Have the next read of each block go to its file, if the binding allows that; in short steps."""
         ...
 
     def copy_to(self, path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Measures the free space and the inodes of a node's disks. The package `space` decides what follows."""
+"""Tells a disk without inodes from one without bytes: both report "no space left"."""
 
 from __future__ import annotations
 
@@ -6,7 +6,6 @@ import contextlib
 import os
 from typing import TYPE_CHECKING, Final
 
-from kvorum.space.usage import Disk, Disks
 from kvorum.storage.layout import FIRST_STORE, LOG
 
 if TYPE_CHECKING:
@@ -29,7 +28,7 @@ def place_without_inodes(path: Path, statvfs: Callable[[Path], os.statvfs_result
     """The directory, its log or its store, whichever lacks inodes. The three may be on different disks."""
     for each in (path, path / LOG, *path.glob(f"{FIRST_STORE}*")):
         with contextlib.suppress(OSError):
-            volume = statvfs(_nearest(each))
+            volume = statvfs(nearest(each))
             counts_inodes = volume.f_files > 0  # btrfs and many network file systems report 0 of 0
             has_bytes = volume.f_bavail * volume.f_frsize >= BYTES_MIN
             if counts_inodes and has_bytes and 0 <= volume.f_favail < INODES_MIN:
@@ -37,43 +36,8 @@ def place_without_inodes(path: Path, statvfs: Callable[[Path], os.statvfs_result
     return None
 
 
-def _nearest(path: Path) -> Path:
+def nearest(path: Path) -> Path:
     """The path, or the first of its parents that exists."""
     while not path.exists() and path != path.parent:
         path = path.parent
     return path
-
-
-class DiskGauge:
-    """`space.watch.Gauge` for a data directory."""
-
-    def __init__(self, path: Path, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs) -> None:
-        """The directory need not exist yet. Tests replace the system call."""
-        self._path = path
-        self._statvfs = statvfs
-
-    def disks(self) -> Disks:
-        """The disks as they are now."""
-        volume = self._statvfs(_nearest(self._path))
-        return Disks.one(Disk(volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize))
-
-    def lacks_inodes(self) -> bool:
-        """Whether a disk has free bytes, but takes no more files."""
-        return lacks_inodes(self._path, self._statvfs)
-
-    def own_bytes_on(self, disk: Disk) -> int:  # noqa: ARG002 - there is one disk
-        """The size of the node's files."""
-        return _bytes_in(self._path)
-
-    def log_bytes(self) -> int:
-        """The size of the log's files."""
-        return _bytes_in(self._path / LOG)
-
-
-def _bytes_in(directory: Path) -> int:
-    total = 0
-    for folder, _, files in os.walk(directory):
-        for name in files:
-            with contextlib.suppress(OSError):
-                total += os.lstat(f"{folder}/{name}").st_size
-    return total

@@ -18,7 +18,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
-from kvorum.core.ports import EngineStatistics, View
+from kvorum.core.ports import EngineStatistics, OwnedView
 from kvorum.space.plan import Plan
 from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.free_space import NO_INODES, lacks_inodes
@@ -80,6 +80,9 @@ KEYS_BYTES: Final = 256 * 1024
 
 FLUSHED_FILES_MAX: Final = 8
 """So many are merged into the level below, which rewrites it. In a busy store the compaction of a sweep comes first."""
+
+_UNUSED_KEY: Final = b"\0\0unused"
+"""No row has this key."""
 
 _BACKGROUND_NICENESS: Final = 10
 """Of RocksDB's threads: they get a tenth of a processor that the event loop needs, and all of an idle one."""
@@ -268,6 +271,14 @@ def must_not_be_stopped(engine: StorageEngine) -> None:
         engine.write(engine.batch())
 
 
+def give_flush_a_row(engine: StorageEngine) -> None:
+    """RocksDB deletes orphans at the end of a flush, but skips a flush that has nothing to write."""
+    batch = engine.batch()
+    batch.delete(_UNUSED_KEY)
+    with contextlib.suppress(WriteStalledError):  # flushes are running then
+        engine.write(batch)
+
+
 def misuse(path: Path, what: str) -> LocalError:
     """A defect of the caller, not of the disk."""
     return LocalError(explained(f"storage engine in {path} used wrongly: {what}"))
@@ -359,9 +370,13 @@ def must_be_healthy(cursor: Cursor, path: Path) -> None:
     """Raise if an iterator stopped because of an error and not at its end."""
     try:
         cursor.status()
-    except Exception as error:
-        msg = f"RocksDB in {path} failed while iterating: {error}; if the store is damaged, {REBUILD}"
-        raise rocksdb_failure(str(error), msg) from error
+    except Exception as error:  # noqa: BLE001 - bindings raise all kinds
+        status = str(error)
+    else:
+        return
+    del cursor  # the traceback keeps this frame
+    msg = f"RocksDB in {path} failed while iterating: {status}; if the store is damaged, {REBUILD}"
+    raise rocksdb_failure(status, msg)
 
 
 class IteratorView:
@@ -375,12 +390,20 @@ class IteratorView:
     asked for, and not if no other key fits between the last one and the bound.
     """
 
-    def __init__(self, cursor: Cursor, path: Path, views: WeakSet[View]) -> None:
-        """The view is among ``views`` until it is dropped."""
+    def __init__(self, cursor: Cursor, path: Path, views: WeakSet[OwnedView]) -> None:
+        """The view is among ``views`` until it is closed or dropped."""
         views.add(self)
+        self._views = views
+        # Safety: the only reference. A local variable would outlive `close` in a traceback or a suspended iterator.
         self._cursor = cursor
         self._path = path
         self._user: object = None
+
+    def close(self) -> None:
+        """See `core.ports.OwnedView.close`."""
+        if self in self._views:
+            del self._cursor
+            self._views.remove(self)
 
     def position(self) -> bytes:
         """The key at which the latest read has stopped; empty if there is none."""
@@ -389,12 +412,11 @@ class IteratorView:
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
         self._user = None
-        cursor = self._cursor
-        cursor.seek(key)
-        if not cursor.valid():
-            must_be_healthy(cursor, self._path)
+        self._cursor.seek(key)
+        if not self._cursor.valid():
+            must_be_healthy(self._cursor, self._path)
             return None
-        return cursor.value() if cursor.key() == key else None
+        return self._cursor.value() if self._cursor.key() == key else None
 
     def multi_get(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Values of many keys in their order."""
@@ -407,40 +429,39 @@ class IteratorView:
         return self._walk_down(begin, end) if reverse else self._walk_up(begin, end)
 
     def _walk_up(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        cursor, me = self._cursor, object()
-        valid, read_key, read_value, advance = cursor.valid, cursor.key, cursor.value, cursor.next
+        me = object()
         last = end.removesuffix(b"\0")  # no key after this one is below the end
-        cursor.seek(begin)
+        self._cursor.seek(begin)
         self._user = me
-        while valid():
-            key = read_key()
+        while self._cursor.valid():
+            key = self._cursor.key()
             if key >= last:
                 if key < end:
-                    yield key, read_value()
+                    yield key, self._cursor.value()
                 return
-            yield key, read_value()
+            yield key, self._cursor.value()
             if self._user is me:
-                advance()
+                self._cursor.next()
             else:
-                cursor.seek(key + b"\0")
+                self._cursor.seek(key + b"\0")
                 self._user = me
-        must_be_healthy(cursor, self._path)
+        must_be_healthy(self._cursor, self._path)
 
     def _walk_down(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        cursor, me, position = self._cursor, object(), end
+        me, position = object(), end
         while position > begin:
             if self._user is me:
-                cursor.prev()
+                self._cursor.prev()
             else:
-                cursor.seek_for_prev(position)
+                self._cursor.seek_for_prev(position)
                 self._user = me
-                if cursor.valid() and cursor.key() == position:
-                    cursor.prev()
-            if not cursor.valid():
+                if self._cursor.valid() and self._cursor.key() == position:
+                    self._cursor.prev()
+            if not self._cursor.valid():
                 break
-            key = cursor.key()
+            key = self._cursor.key()
             if key < begin:
                 return
             position = key
-            yield key, cursor.value()
-        must_be_healthy(cursor, self._path)
+            yield key, self._cursor.value()
+        must_be_healthy(self._cursor, self._path)

@@ -114,7 +114,7 @@ class Compactor:
         self._kept_share = 1.0
         self._alive_bytes: float | None = None
         """Of all rows that are not deleted, if they were counted for this request."""
-        self._closing = self._lacks_space = self._awaits_reader = False
+        self._closing = self._lacks_space = self._awaits_reader = self._has_rewritten = False
         self.cancelled = False
         """Whether closing had to cancel a compaction."""
         if tuning.read_only:
@@ -134,11 +134,32 @@ class Compactor:
         # The clock may have been set back.
         rested_s = abs(machine_ns() / 1e9 - self._done_at) if self._thread is None else 0.0
         unflushed = self._figure("cur-size-all-mem-tables")
-        is_writing = any(map(self._figure, ("num-running-flushes", "num-running-compactions")))
         unmerged = unmerged_bytes(self._tables.text)
         return EngineFiles(
-            self._tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing
+            self._tables.file_bytes(),
+            rested_s,
+            compacting,
+            self._lacks_space,
+            unmerged,
+            unflushed,
+            self._is_writing(),
+            self._has_orphans(),
         )
+
+    def _is_writing(self) -> bool:
+        return any(map(self._figure, ("num-running-flushes", "num-running-compactions")))
+
+    def _has_orphans(self) -> bool:
+        """If a ``get`` is the last reader of a replaced table, RocksDB deletes the table only after its next job."""
+        size = self._tables.text("rocksdb.obsolete-sst-files-size")
+        # The old RocksDB below aiorocksdb lacks that figure, so any rewrite may have left orphans.
+        return (int(size) > 0 if size else self._has_rewritten) and not self._is_writing()
+
+    def take_orphans(self) -> bool:
+        """Whether the flush that follows has orphans to delete."""
+        if has_orphans := self._has_orphans():
+            self._has_rewritten = False
+        return has_orphans
 
     def _figure(self, name: str) -> int:
         return int(self._tables.text(f"rocksdb.{name}") or 0)
@@ -257,6 +278,7 @@ class Compactor:
                 break
         errors = self._figure("background-errors")
         self._tables.compact_range(first, last)
+        self._has_rewritten = True
         if self._figure("background-errors") > errors:  # the bindings report no failure
             self._lacks_space = True
             return first

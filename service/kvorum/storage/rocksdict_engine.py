@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 from weakref import WeakSet
 
 from rocksdict import (
@@ -47,6 +47,7 @@ from kvorum.storage.rocksdb import (
     EngineTuning,
     IteratorView,
     first_keys,
+    give_flush_a_row,
     meaning,
     misuse,
     must_be_healthy,
@@ -60,12 +61,15 @@ from kvorum.storage.rocksdb import (
 from kvorum.storage.rocksdb_compactor import AMPLE_BYTES, Compactor, free_bytes
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Generator, Iterator, Sequence
     from pathlib import Path
 
     from rocksdict import RdictIter
 
-    from kvorum.core.ports import EngineFiles, EngineStatistics, View, WriteBatch
+    from kvorum.core.ports import EngineFiles, EngineStatistics, OwnedView, WriteBatch
+
+CACHE_STEP_BYTES: Final = 4 * MEBIBYTE
+"""Freeing so many bytes of blocks takes about half a millisecond."""
 
 
 def _options(tuning: EngineTuning, cache: Cache) -> Options:
@@ -185,7 +189,7 @@ class RocksdictEngine:
         # A long view may be the last user of gigabytes of replaced tables. Deleting those must not hold the loop.
         self._view_options.set_background_purge_on_iterator_cleanup(True)
         self._tables = _Tables(database, paused=paused)
-        self.views: WeakSet[View] = WeakSet()
+        self.views: WeakSet[OwnedView] = WeakSet()
         self._compactor = Compactor(path, self._tables, tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
@@ -312,16 +316,20 @@ class RocksdictEngine:
                 self._compactor.pause_if_cramped()
             raise translated from error
 
-    def snapshot(self) -> View:
-        """A view of the current state. It keeps memtables and files alive, so drop it when done."""
+    def snapshot(self) -> OwnedView:
+        """A view of the current state. It keeps memtables and files alive, so close it when done."""
         return IteratorView(self._database.iter(self._view_options), self._path, self.views)
 
-    def empty_cache(self) -> None:
+    def empty_cache(self) -> Generator[None, None, None]:
         """Have the next read of each block go to its file. No read can go past the block cache."""
-        self._cache.set_capacity(0)
-        self._cache.set_capacity(self._cache_bytes)
+        try:
+            for capacity in reversed(range(0, self._cache_bytes, CACHE_STEP_BYTES)):
+                self._cache.set_capacity(capacity)
+                yield
+        finally:
+            self._cache.set_capacity(self._cache_bytes)
 
-    def uncached_snapshot(self) -> View:
+    def uncached_snapshot(self) -> OwnedView:
         """As `snapshot`, but it fills no cache."""
         once = ReadOptions()
         once.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
@@ -337,6 +345,8 @@ class RocksdictEngine:
             StorageFailedError: The disk failed.
         """
         must_not_be_stopped(self)
+        if self._compactor.take_orphans():
+            give_flush_a_row(self)
         try:
             self._compactor.pause_if_cramped()
             self._database.flush(wait=True)

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
@@ -87,8 +86,6 @@ class StagedStores:
         old, self._old = cast("Engine", self._old), None
         with contextlib.suppress(StorageFailedError):  # the old store is not needed any more, and may be damaged
             await asyncio.to_thread(old.close)
-        if old.views:
-            gc.collect()  # the traceback of a failed read can keep a view in a cycle
         deletion = asyncio.get_running_loop().create_task(self._delete_when_unread(old, self._old_path))
         self._deletions.add(deletion)
         deletion.add_done_callback(self._deletions.discard)

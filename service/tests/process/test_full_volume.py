@@ -273,3 +273,18 @@ async def test_leader_with_other_files_on_its_volume_stops_no_cluster(make_clust
         with kvorum.connect(url_of(cluster)) as db:
             db.set_many({number: VALUES.randbytes(MEBIBYTE) for number in range(6)})
             assert takes(db, 4)
+
+
+async def test_store_behind_a_link_fills_its_own_disk_and_gets_the_space_back(make_cluster, volume):
+    """The data directory and the log lie on a large disk."""
+    cluster = make_cluster(1, settings=DEFAULT_SEGMENTS, patient=False)
+    [node] = cluster.nodes
+    node.environment["KVORUM_MVCC__RETENTION_SECONDS"] = "1"
+    cluster.data_directory(0).mkdir(parents=True)
+    (cluster.data_directory(0) / "state").symlink_to(volume)
+    await cluster.serve()
+    with kvorum.connect(url_of(cluster)) as db:
+        write_until_refused(db, must_fit=VOLUME // 2)
+        until(lambda: has_free(volume, 0.1), "free headroom")
+        db.clear("page")
+        until(lambda: takes(db, 4), "writes are taken again")

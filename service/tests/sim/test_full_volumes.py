@@ -24,6 +24,7 @@ LONG_LOG = Wal(retain_bytes=1024 * MIB)
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("seed", [2, 9, *range(20, 26)])
 def test_full_cluster_deletes_logs_in_and_takes_writes_again_without_an_operator(seed, algorithm):
+    """A history of each seed."""
     world, _ = play_out(seed, (KIND,), algorithm=algorithm)
     assert world.faults[KIND] == ROUNDS
 
@@ -70,6 +71,8 @@ def test_burst_between_two_looks_leaves_the_headroom():
 
 
 def test_archiver_that_stands_still_keeps_the_log_only_while_that_costs_no_write():
+    """The operator allows a log that is larger than the volume."""
+
     async def story(stage):
         archived = stage.leader.executor.applied_index
         for process in stage.world.alive:

@@ -15,8 +15,9 @@ from kvorum.core.errors import StartupError
 from kvorum.security.declared import read_declared
 from kvorum.space.plan import lacks_space
 from kvorum.space.usage import Limits
-from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
-from kvorum.storage.free_space import NO_INODES, DiskGauge, place_without_inodes
+from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm, store_path
+from kvorum.storage.disk_gauge import DiskGauge
+from kvorum.storage.free_space import NO_INODES, place_without_inodes
 from kvorum.storage.layout import LOG
 from kvorum.storage.wal.inspect import read_log
 
@@ -89,9 +90,11 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         own = first_configuration(settings).member(settings.node_id)
         for _, members in reversed(log.configurations):  # the advice must fit the newest members
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
-    disk = DiskGauge(path, statvfs).disks().directory
-    if not lacks_space(Limits.of(settings), disk):
-        place = place_without_inodes(path, statvfs)
-        return [] if place is None else [f"{place}: {NO_INODES}"]
-    free = f"{disk.free_bytes >> 20} MiB are free on the volume of {path}"
-    return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]
+    store = store_path(path)
+    disks = DiskGauge(path, lambda: store, statvfs).disks()
+    for place, disk in ((path, disks.directory), (path / LOG, disks.log), (store, disks.store)):
+        if lacks_space(Limits.of(settings), disk):
+            free = f"{disk.free_bytes >> 20} MiB are free on the volume of {place}"
+            return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]
+    without_inodes = place_without_inodes(path, statvfs)
+    return [] if without_inodes is None else [f"{without_inodes}: {NO_INODES}"]

@@ -39,6 +39,8 @@ class RetentionSettings:
     sessions_max: int = 100_000
     erase_after_s: float = 86_400.0
     """How long a value may stay in the files after it has become unreadable."""
+    sweeps_in_spare_time: bool = True
+    """False inside somebody's program, whose own work the node cannot see."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ through all deadlines after something was written: slowly, and quickly for as lo
 
 from __future__ import annotations
 
+from contextlib import closing
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import DOWNTIME
@@ -65,7 +66,8 @@ class StaleDeadlines:
             self._begin, self._walked_at = b"", state.last_commit_version
         begin, began = self._begin, self._clock()
         try:
-            stale, self._begin = look_for_stale(state.view(), state.lifetimes, begin)
+            with closing(state.view()) as view:
+                stale, self._begin = look_for_stale(view, state.lifetimes, begin)
         except Exception as error:
             if not standing.damage.report_if_damage(error):
                 raise

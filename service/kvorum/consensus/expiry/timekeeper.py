@@ -283,7 +283,7 @@ class Timekeeper:
         machine = self._standing.machine
         if not self._settings.machine_clock or machine is None or lease_id > machine.term_start:
             return 0.0
-        since_ms = renewed_ms(self._state.view(), lease_id)
+        since_ms = renewed_ms(self._state.engine, lease_id)
         if since_ms is None or since_ms > self._wall.stamp_ms():
             self._undated.append(lease_id)  # granted by an earlier release, or by a clock that was set back since
             return 0.0

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.base.standing import Standing
     from kvorum.consensus.driver.manager import ConsensusManager
     from kvorum.core.ids import Index, NodeId
-    from kvorum.core.ports import StorageEngine
+    from kvorum.core.ports import OwnedView, StorageEngine
     from kvorum.statemachine.executor import KvStoreExecutor
 
 STREAMS_MAX: Final = 2
@@ -80,6 +80,7 @@ class _Offer:
 class _Outgoing:
     """A stream to one receiver, under way or broken."""
 
+    view: OwnedView
     export: Export
     connection: object | None = None
     """Stands for the connection that draws it now; a newer one takes its place, for the old one may be dead."""
@@ -204,7 +205,7 @@ class Snapshots:
 
     def done_received(self, peer: NodeId, payload: bytes) -> None:
         """A receiver installed a snapshot, or (index 0) gave up."""
-        self._outgoing.pop(peer, None)
+        self._forget(peer)
         if index := _unpack(_DONE, payload):
             self._catching_up[peer] = index, self._clock()
         self._settle_offer(peer, index)
@@ -244,9 +245,18 @@ class Snapshots:
                 outgoing.connection = None
                 outgoing.idle_since = self._clock()
                 if self._standing.is_damaged:  # a view repeats its read error, even after the error has passed
-                    self._outgoing.pop(peer, None)
+                    self._forget(peer)
+                if self._outgoing.get(peer) is not outgoing:
+                    outgoing.view.close()
                 if peer in self._offers:
                     self._offers[peer].expires = outgoing.idle_since + INSTALL_S
+
+    def _forget(self, *peers: NodeId) -> None:
+        """Keep no snapshot for these peers. A stream that is under way closes its view when it ends."""
+        for peer in peers:
+            outgoing = self._outgoing.pop(peer, None)
+            if outgoing is not None and outgoing.connection is None:
+                outgoing.view.close()
 
     def _must_not_be_outvoted(self) -> None:
         """Safety: the snapshot would replace a sound copy. Only force makes such a node the sole voter."""
@@ -289,7 +299,9 @@ class Snapshots:
             if self._standing.machine is None:
                 msg = "this node has no state to give yet"
                 raise RemoteError(msg)
-            outgoing = self._outgoing[peer] = _Outgoing(Export(self._executor.view(), self.manifest()))
+            self._forget(peer)
+            manifest, view = self.manifest(), self._executor.view()
+            outgoing = self._outgoing[peer] = _Outgoing(view, Export(view, manifest))
             return outgoing, outgoing.export.chunks()
         if known is None or known.export.manifest.index != request.get("index"):
             msg = "that snapshot is not kept any more; begin a new one"
@@ -307,15 +319,17 @@ class Snapshots:
         if self._standing.machine is None or self._saves >= SAVES_MAX:
             msg = f"this node has no state yet, or {SAVES_MAX} snapshots are being saved from it; try again later"
             raise RemoteError(msg)
+        view = self._executor.view()
         self._saves += 1
         try:
-            walk = self._paced(Export(self._executor.view(), self.manifest()).chunks())
+            walk = self._paced(Export(view, self.manifest()).chunks())
             while (chunk := await self._next_chunk(walk)) != _END:
                 if chunk is not None:
                     self.sent_bytes_total += len(chunk)
                     yield chunk
         finally:
             self._saves -= 1
+            view.close()
 
     def tick(self, now: float) -> None:
         """A few times a second: end what nobody goes on with."""
@@ -324,7 +338,7 @@ class Snapshots:
                 if peer in self._offers:
                     self._offers[peer].expires = now + OFFER_S
             elif now - outgoing.idle_since > INSTALL_S:
-                del self._outgoing[peer]
+                self._forget(peer)
         for peer, offer in list(self._offers.items()):
             if now >= offer.expires:
                 self._settle_offer(peer, 0)
@@ -406,7 +420,7 @@ class Snapshots:
         switched: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
         def switch() -> None:
-            self._outgoing.clear()
+            self._forget(*self._outgoing)
             self._executor.replace(engine, sessions)
             self._executor.recall_terms(manifest.term)
             self._switch(manifest)
@@ -535,7 +549,7 @@ class Snapshots:
 
     def store_replaced(self, manifest: Manifest, *, has_skipped: bool) -> None:
         """The executor shows the new store. With ``has_skipped``, it holds entries that this node has not applied."""
-        self._outgoing.clear()
+        self._forget(*self._outgoing)
         if has_skipped:
             self._base_time_ms = manifest.time_ms
             self._log.note_committed(self._executor.applied_index)

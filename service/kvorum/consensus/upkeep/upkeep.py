@@ -8,6 +8,7 @@ Time alone makes them due too, for deleted values must not stay in the files for
 from __future__ import annotations
 
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import UNMONITORED, DamageMonitor
@@ -106,13 +107,31 @@ class Upkeep:
         self.sweeps_total = 0
 
     def tick(self, now: float) -> None:
-        """Do what is due; called often."""
+        """Do what is due; called often. A sweep gets its share of the time here, however busy the node is."""
+        self._unless_damaged(partial(self._work, now))
+
+    def sweep_on(self) -> bool:
+        """Sweep one more slice, in time that nobody else needs; returns whether the next one can follow at once."""
+        if not self._state.sweeper.active:
+            return False
+        self._unless_damaged(self._sweep_unless_stalled)
+        return self.working
+
+    def _sweep_unless_stalled(self) -> None:
+        """Waiting for the engine at full speed would take the processor from its compactions."""
+        self.working = False
+        with contextlib.suppress(OutOfSpaceError):
+            if not self._state.sweeper.is_stalled():
+                self._sweep(0.0)
+
+    def _unless_damaged(self, work: Callable[[], None]) -> None:
         if self._damage.may_be_in_table:
             self.working, self.pause_s_per_byte = False, 0.0
             return
         try:
-            self._work(now)
+            work()
         except Exception as error:
+            self.working = False
             if not self._damage.report_if_damage(error):
                 raise
 
@@ -126,12 +145,15 @@ class Upkeep:
             excess_gib = max(0, unmerged_bytes - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
             self.pause_s_per_byte = excess_gib * PAUSE_S_PER_MIB_AND_GIB / MEBIBYTE
         if sweeper.active:
-            self.working = self._sweep_for(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))
-            self._flush_due |= not self.working
+            self._sweep(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))
         else:
             self.working = sweeper.garbage.count(self._state.low_watermark)
         if self._flush_due:
             self._flush_due = not self._flush()
+
+    def _sweep(self, seconds: float) -> None:
+        self.working = self._sweep_for(seconds)
+        self._flush_due |= not self.working
 
     def finish(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""

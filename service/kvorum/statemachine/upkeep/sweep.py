@@ -128,6 +128,10 @@ class Sweeper:
         """Large clears at or below the watermark."""
         return len(self._clears.up_to(self.state.low_watermark))
 
+    def is_stalled(self) -> bool:
+        """Whether the engine takes no writes now. A step would then do nothing."""
+        return not _written(self._engine, self._engine.batch())
+
     def garbage_share(self) -> float:
         """What a sweep and a compaction would take off the store, from 0 to 1, as far as it is counted."""
         return self.garbage.bytes and min(1.0, self.garbage.bytes / max(1, self._engine.row_bytes()))

@@ -70,7 +70,7 @@ class Export:
     """
     One store as a stream; it may be interrupted and gone on with, always over the same view.
 
-    It pins what the view pins: drop it when done.
+    It keeps files for as long as the view is open.
     """
 
     def __init__(self, view: View, manifest: Manifest) -> None:

@@ -222,12 +222,14 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
             self.reserved = 0
 
     def fail(self, refusal: Refusal) -> None:
-        """Answer with failure."""
+        """Answer with failure. The scan's view goes now: this call may have to wait for the replies before it."""
+        self.scan = iter(())
         self._give_back()
         super().fail(refusal)
 
     def drop(self) -> None:
         """The client is gone."""
+        self.scan = iter(())
         self._give_back()
         super().drop()
 

@@ -11,8 +11,8 @@ from kvorum.app.administration.reclaim import _tables_not_in_use
 from kvorum.app.reports import sizes
 from kvorum.core.engines import ENGINES
 from kvorum.space.plan import Plan
+from kvorum.storage.disk_gauge import DiskGauge
 from kvorum.storage.engines import open_engine
-from kvorum.storage.free_space import DiskGauge
 from tests.support.tools import as_params
 from tests.support.waiting import until
 
@@ -28,7 +28,7 @@ def test_held_tables_count_as_free_space_until_and_after_their_release(name, tmp
         return SimpleNamespace(f_frsize=1, f_blocks=VOLUME_BYTES, f_bavail=VOLUME_BYTES - used)
 
     engine = open_engine(name, tmp_path)
-    space = SimpleNamespace(gauge=DiskGauge(tmp_path, statvfs), plan=Plan())
+    space = SimpleNamespace(gauge=DiskGauge(tmp_path, lambda: tmp_path, statvfs), plan=Plan())
     node = SimpleNamespace(stores=SimpleNamespace(engine=engine), space=space)
     batch = engine.batch()
     batch.put(b"key", random.Random(1).randbytes(100_000))
@@ -41,7 +41,7 @@ def test_held_tables_count_as_free_space_until_and_after_their_release(name, tmp
     assert _tables_not_in_use(engine) == tables
     assert sizes(node) == pytest.approx(before, rel=0.01)
 
-    del view
+    view.close()
     until(lambda: not _tables_not_in_use(engine), "the replaced table stays")
     assert sizes(node) == pytest.approx(before, rel=0.01)
     engine.close()

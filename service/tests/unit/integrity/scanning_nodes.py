@@ -26,7 +26,7 @@ class View:
     """Can be watched for its end."""
 
     def __init__(self, rows):
-        self.get, self.iterate = rows.get, rows.iterate
+        self.get, self.iterate, self.close = rows.get, rows.iterate, rows.close
 
 
 class Node:
@@ -112,6 +112,7 @@ class Node:
 
     def empty_cache(self):
         self.emptied += 1
+        yield from ()
 
     def check(self):
         yield 1

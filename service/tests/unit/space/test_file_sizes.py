@@ -7,14 +7,14 @@ import pytest
 from kvorum.config.settings import Database, Settings, Wal
 from kvorum.space.sizes import sizes
 from kvorum.space.usage import Limits
-from kvorum.storage.free_space import DiskGauge
+from kvorum.storage.disk_gauge import DiskGauge
 
 MIB = 1 << 20
 
 
 def sizes_on(path, free_mib, *, embedded=False, **sections):
     settings, volume = Settings(**sections), SimpleNamespace(f_frsize=MIB, f_bavail=free_mib, f_blocks=200_000)
-    gauge = DiskGauge(path, lambda _: volume)
+    gauge = DiskGauge(path, lambda: path / "state", lambda _: volume)
     return sizes(settings, Limits.of(settings, embedded=embedded), gauge, embedded=embedded)
 
 

@@ -115,6 +115,7 @@ def test_roomiest_quorum_decides(free, peers, expected):
 
 
 def test_burst_that_fills_the_leader_will_fill_its_roomy_peers_too():
+    """Their reports are older than the burst."""
     assert planned(400, peers=(ROOMY, ROOMY), quorum=2, uncommitted_bytes=100 * MIB).writable_bytes == 0
 
 
@@ -162,11 +163,13 @@ def plans(total, *frees, limits=DEFAULT):
 
 
 def test_node_that_has_withdrawn_returns_at_twice_the_minimum():
+    """A node should not switch back and forth."""
     withdraws = [each.must_withdraw for each in plans(10_000, 65, 64, 63, 64, 100, 127, 128, 64, 10)]
     assert withdraws == [False, False, True, True, True, True, False, False, True]
 
 
 def test_minimum_is_at_most_a_twentieth_of_a_small_volume():
+    """A volume is never all minimum."""
     made = plans(100, 6, 4, 9, 10, 9)
     assert [each.must_withdraw for each in made] == [False, True, True, False, False]
     assert [each.is_ample for each in made] == [False, False, False, True, False]
@@ -176,3 +179,36 @@ def test_node_without_a_minimum_never_withdraws():
     """Log and store alone say when the disk is full."""
     [made] = plans(10_000, 0, limits=Limits(0, False))
     assert (made.must_withdraw, made.is_ample, made.is_full) == (False, False, False)
+
+
+def apart(*, directory=(900, 1000), log=(900, 1000), store=(900, 1000), limits=DEFAULT, is_mount_point=False):
+    """A store of 100 and a log of 50, each on a disk of its own. A disk is its free and its total size."""
+    own, of_log, of_store = (Disk(f * MIB, t * MIB, n) for n, (f, t) in enumerate((directory, log, store)))
+    disks = Disks(own, of_log, of_store, own if is_mount_point else of_store)
+    return plan(limits, disks, Usage(EngineFiles(100 * MIB, 0), 50 * MIB), FIRST)
+
+
+def test_store_is_judged_by_its_own_disk():
+    """Trimming a log on another disk would not help it."""
+    beside_small_disks = apart(directory=(10, 100), log=(30, 100))
+    assert (beside_small_disks.full_by, beside_small_disks.next_store_may_take_bytes / MIB) == (None, 650)
+    on_small_disk = apart(store=(15, 115))
+    assert (on_small_disk.full_by, on_small_disk.is_ample, on_small_disk.must_trim_log) == ("disk", True, False)
+
+
+def test_log_is_trimmed_for_its_own_disk_and_takes_nothing_from_the_share_of_the_store():
+    """A short disk of the log refuses no write."""
+    made = apart(log=(10, 60), limits=DEFAULT._replace(volume_share=0.5))
+    assert (made.must_trim_log, made.full_by, made.quota_bytes / MIB) == (True, None, 500)
+    assert made.log_for_archive_bytes == made.log_for_snapshot_bytes < 0
+
+
+def test_store_after_a_mount_point_needs_room_on_the_disk_of_the_directory():
+    """A mount point cannot be replaced."""
+    assert apart(directory=(400, 400), is_mount_point=True).next_store_may_take_bytes / MIB == 300
+
+
+@pytest.mark.parametrize("place", ["directory", "log", "store"])
+def test_node_withdraws_for_any_of_its_disks(place):
+    """At a twentieth of that disk."""
+    assert [apart(**{place: (free, 1000)}).must_withdraw for free in (50, 49)] == [False, True]
