@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
 QUIET_S: Final = 0.002
-"""Other work must have rested for so long before the steps go on. A node with 2,000 writes a second never does."""
+"""Other work must have rested for so long before the steps go on."""
 
 
 class SpareTime:
