@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import runpy
 import subprocess
 import sys
 
@@ -98,6 +99,14 @@ def test_worker_in_a_spawned_child_runs_the_jobs_of_both_names(python, tmp_path,
     monkeypatch.setenv("SHOP_URL", url)
     with kvorum.connect(url):
         assert python("shop.py", "spawn", "work", start_method) == "published published\n"
+
+
+def test_function_that_a_program_has_loaded_from_a_file_is_not_named_after_that_program(tmp_path):
+    """A web server and a worker are different programs, and both must give it the name that its jobs have."""
+    (tmp_path / "plugin.py").write_text("def send(): ...")
+    loaded = runpy.run_path(str(tmp_path / "plugin.py"))
+
+    assert kvorum.Tasks("memory:").task(loaded["send"]).name == "<run_path>.send"
 
 
 def publish():

@@ -13,15 +13,16 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
-_SCRIPTS: Final = frozenset({"__main__", "__mp_main__", "<run_path>"})
+_RUN_PATH: Final = "<run_path>"
+_SCRIPTS: Final = frozenset({"__main__", "__mp_main__", _RUN_PATH})
 """What a script's module is called by Python, by a child of `multiprocessing`, and by `runpy.run_path`."""
 
 
 def name_of(function: Any) -> str:
     """The name under which the function's jobs are stored."""
     module = getattr(function, "__module__", None)
-    if module in _SCRIPTS:
-        module = importable_name(_running(module)) or "__main__"
+    if module in _SCRIPTS and (script := _script_called(module)) is not None:
+        module = importable_name(script) or "__main__"
     return f"{module}.{_own_name(function)}"
 
 
@@ -42,12 +43,18 @@ def importable_name(script: Mapping[str, Any]) -> str | None:
     return name
 
 
-def _running(module: str) -> Mapping[str, Any]:
-    """The global variables of the innermost script of this name. A profiler keeps its script out of `sys.modules`."""
+def _script_called(module: str) -> Mapping[str, Any] | None:
+    """
+    The global variables of the innermost script of this name. A profiler keeps its script out of `sys.modules`.
+
+    None if `runpy.run_path` has returned: the program has only loaded functions from that file.
+    """
     frame = inspect.currentframe()
     while frame is not None and frame.f_globals.get("__name__") != module:
         frame = frame.f_back
-    return vars(sys.modules["__main__"]) if frame is None else frame.f_globals
+    if frame is not None:
+        return frame.f_globals
+    return None if module == _RUN_PATH else vars(sys.modules["__main__"])
 
 
 def _own_name(function: Any) -> str:
