@@ -11,7 +11,7 @@ import pytest
 from kvorum_client import ClientClosedError, KvorumClient, UnavailableError
 from kvorum_client._base.retry import Deadline
 from kvorum_client._base.times import SLOW_ANSWER_KEPT_S
-from kvorum_client._connections import names
+from kvorum_client._connections import dialling, names
 from kvorum_sim.loop import VirtualLoop
 from tests.support.waiting import eventually
 
@@ -76,6 +76,40 @@ def test_slow_failure_is_told_and_ends_the_use_of_an_answer(dials):
     found = dials((0, 5, "a"), (6, 5, None), (12, 5, None), (16, 5, None), (22, 0.01, "b"))
 
     assert found == [TimeoutError, "a", TimeoutError, socket.gaierror, "b"]
+
+
+@pytest.mark.parametrize(("present", "outcome"), [("up", "up"), ("down", ConnectionRefusedError)])
+def test_dial_that_a_kept_address_refuses_goes_by_the_present_answer(monkeypatch, present, outcome):
+    """A pod that was replaced has another address. An address that has stayed is not tried twice."""
+    answers, tried = iter(["down", present]), []
+
+    async def look_up(*_):
+        await asyncio.sleep(0.4)
+        return [next(answers)]
+
+    class Network(VirtualLoop):
+        async def create_connection(self, _factory, address, *_, **__):
+            tried.append(address)
+            if address == "down":
+                raise ConnectionRefusedError
+            return address
+
+    async def dial():
+        try:
+            return await dialling.connect_tcp(asyncio.Protocol, "db", 1)
+        except OSError as problem:
+            return type(problem)
+
+    async def program():
+        dialling.NAMES.set({})
+        first = await dial()
+        await asyncio.sleep(1)
+        return [first, await dial()]
+
+    monkeypatch.setattr(names, "look_up", look_up)
+    with asyncio.Runner(loop_factory=Network) as runner:
+        assert runner.run(program()) == [ConnectionRefusedError, outcome]
+    assert tried == ["down", *dict.fromkeys(["down", present])]
 
 
 @pytest.fixture

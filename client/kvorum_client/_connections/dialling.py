@@ -38,20 +38,45 @@ FIRST_ADDRESS: Final = ContextVar("first_address", default=0)
 NAMES: Final[ContextVar[dict[tuple[str, int], Name] | None]] = ContextVar("names", default=None)
 """The lookups of the `Dialler` that dials, by host and port. It is no argument for the same reason."""
 
+_REACHED: Final = (ssl.SSLError, ConnectionResetError, ConnectionAbortedError)
+"""Errors of an address that has accepted TCP. They say more than the refusal of another address."""
+
 
 async def connect_tcp(
     protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
 ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
     """Open a TCP connection on the running loop, trying every address of a name in turn; with ``tls`` encrypted."""
-    loop, addresses = asyncio.get_running_loop(), await _addresses(host, port)
+    begun = asyncio.get_running_loop().time()
+    addresses = await _addresses(host, port)
+    try:
+        return await _connect_to(addresses, protocol_factory, host, port, tls)
+    except _REACHED:
+        raise
+    except OSError:  # the answer may be a kept one, and the name may have moved since
+        name = (NAMES.get() or {}).get((host, port))
+        present = addresses if name is None else await name.addresses_since(begun)
+        untried = [address for address in present if address not in addresses]
+        if not untried:
+            raise
+    return await _connect_to(untried, protocol_factory, host, port, tls)
+
+
+async def _connect_to(
+    addresses: list[str],
+    protocol_factory: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None,
+) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+    loop = asyncio.get_running_loop()
     first = FIRST_ADDRESS.get() % len(addresses)
     *others, last = addresses[first:] + addresses[:first]
     name = host if tls else None
     for address in others:
         try:
             return await loop.create_connection(protocol_factory, address, port, ssl=tls, server_hostname=name)
-        except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError):
-            raise  # says more than the refusal of another address
+        except _REACHED:
+            raise
         except OSError:
             continue
     return await loop.create_connection(protocol_factory, last, port, ssl=tls, server_hostname=name)

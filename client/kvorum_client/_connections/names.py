@@ -54,6 +54,16 @@ class Name:
         if now >= self._kept_until:
             self._has_news.clear()
             await self._has_news.wait()
+        return self._outcome()
+
+    async def addresses_since(self, begun: float) -> list[str]:
+        """For a dial that has called `addresses`: the outcome of a lookup that is no older than that dial."""
+        while self._latest_begun < begun and not self._is_aborted:
+            self._has_news.clear()
+            await self._has_news.wait()
+        return self._outcome()
+
+    def _outcome(self) -> list[str]:
         if self._is_aborted:
             text = "the client is closed"
             raise ClientClosedError(text)
