@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 import json
 
@@ -10,6 +11,7 @@ import pytest
 
 import kvorum
 from kvorum.consensus.base.settings import ConsensusSettings, RetentionSettings
+from kvorum_client._calls.read_ahead import FETCH_S
 from kvorum_client._connections.watching import WatchConnection
 from tests.support.waiting import eventually
 from tests.unit.database.simulation import simulated
@@ -52,11 +54,15 @@ def tell_retention(site, retention_s):
 
 
 @pytest.mark.parametrize(
-    ("told_s", "every_s", "most"), [(300, 1, 2), (300, 8, 2), (300, 25, 4), (20, 5, 4), (None, 1, 3)]
+    ("told_s", "every_s", "most"), [(300, 1, 2), (300, 8, 2), (300, 25, 4), (20, 5, 5), (None, 1, 3)]
 )
 @simulated
 async def test_slow_reader_asks_once_for_each_read_and_each_pause(site, calls, told_s, every_s, most):
-    """And once for the first of its twenty changes. The first round learns the retention, if the node tells it."""
+    """
+    And once for the first of its twenty changes, and once more if a read's fetch finds nothing.
+
+    The first round learns the retention, if the node tells it.
+    """
     if told_s:
         tell_retention(site, told_s)
     db = site.connect("web")
@@ -90,6 +96,69 @@ async def test_read_does_not_wait_for_the_pause_after_an_unread_change(site):
 
         assert await values(changes, 2) == [1, 2]
         assert clock() - began < 0.1
+
+
+async def set_slowly(db, count):
+    """The last change is then no longer on its way."""
+    for number in range(count):
+        await set_after(db, 0.02, number)
+    await asyncio.sleep(0.2)
+
+
+async def collect(changes, wait_s):
+    found = []
+    with contextlib.suppress(TimeoutError):
+        while True:
+            found.append((await changes.next(wait_s)).value)
+    return found
+
+
+@pytest.mark.parametrize("count", [1, 5])
+@simulated
+async def test_reads_without_time_get_all_changes_of_a_pause(site, count):
+    """They wait for one answer of the node, also if that answer has no change."""
+    db, clock = site.connect("web"), asyncio.get_running_loop().time
+    async with db.watch("k") as changes:
+        for _ in range(3):
+            await set_slowly(db, count)
+            began = clock()
+
+            assert await collect(changes, 0) == [*range(count)]
+            assert clock() - began < 0.1
+
+
+@simulated
+async def test_silent_node_delays_only_one_read_without_time(site, monkeypatch):
+    """The change that has arrived is handed out all the same."""
+    db, loop = site.connect("web"), asyncio.get_running_loop()
+    async with db.watch("k") as changes:
+        await set_slowly(db, 5)
+        monkeypatch.setattr(WatchConnection, "watch", lambda *_: loop.create_future())
+        began = loop.time()
+
+        assert [await collect(changes, 0) for _ in range(3)] == [[0], [], []]
+        assert loop.time() - began == pytest.approx(FETCH_S, abs=0.01)
+
+
+@simulated
+async def test_watch_pauses_no_more_once_a_read_was_cancelled_during_a_fetch(site):
+    """A subscription collects its batches in this way."""
+    db = site.connect("web")
+
+    async def collect_at_once():
+        found = []
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(0):
+                while True:
+                    found.append((await anext(changes)).value)
+        return found
+
+    async with db.watch("k") as changes:
+        await set_slowly(db, 5)
+        assert [*await collect_at_once(), *await collect(changes, 1)] == [*range(5)]
+        await set_slowly(db, 5)
+
+        assert await collect_at_once() == [*range(5)]
 
 
 @pytest.mark.usefixtures("_shortest_retention")

@@ -3,6 +3,9 @@ Keeps a watch's call under way whether or not the program reads, so that the pos
 
 Each good reply sends the next call from a callback, after a pause if no read waits for the reply's events. A task runs
 only while the watch starts, connects or retries.
+
+A pause must not hide a change from a read with a short timeout. So the read that ends a pause fetches what the pause
+has left at the node, and the next read waits for that fetch.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ import math
 from contextvars import Context
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from kvorum_client._base.times import DEAD_LINK_S
+from kvorum_client._base.times import DEAD_LINK_S, SUSPECT_S
 from kvorum_client._connections.connection import look_at
 from kvorum_client.errors import HistoryGoneError, KvorumError
 
@@ -30,6 +33,8 @@ PAUSE_S_MIN: Final = 0.5
 """Half of the shortest retention that a node accepts, so it is safe while the retention is unknown."""
 PAUSE_S_MAX: Final = DEAD_LINK_S
 """A watch without changes asks this often too."""
+FETCH_S: Final = SUSPECT_S
+"""How long a read waits for the fetch after a pause, however short its timeout is."""
 
 NO_CHANGE: Final = "no change has arrived in time; the watch is still open"
 
@@ -46,8 +51,8 @@ class Calls(Protocol):
     async def begin(self) -> int | None:
         """Wait until the position is known."""
 
-    def ask(self) -> None:
-        """Send the next call, if the connection still stands."""
+    def ask(self, *, at_once: bool = False) -> None:
+        """Send the next call, if the connection still stands. With ``at_once``, the node waits for no change."""
 
     async def next_reply(self) -> Any:
         """A good reply from whichever node gives one."""
@@ -118,6 +123,11 @@ class ReadAhead:
         """What a read raises once all events are handed out."""
         self._next_call = calls.loop.call_soon(self._go_on, context=Context())
         """The first one comes a turn later, so that a watch that is made for polls sends no call for its own ranges."""
+        self._is_paused = False
+        self._may_pause = True
+        """False once a read has given up before a fetch has ended: the pause may have hidden changes from it."""
+        self._fetch: asyncio.Future[Any] | None = None
+        """The call under way, if a read has ended a pause with it."""
 
     async def begin(self) -> None:
         """Wait until the cluster has said at which version the watch starts."""
@@ -130,10 +140,22 @@ class ReadAhead:
             self._follow_client()
             if self._held:
                 self.backlog.add(self._take_held(), self._calls.position)
-                self._ask()  # the next reply may come while these events are looked at
-            elif not await self._wait(end):
+                self._ask(is_fetch=self._is_paused)  # the next reply may come while these events are looked at
+            elif not await (self._wait_for_fetch(end) if self._is_fetching else self._wait(end)):
                 raise TimeoutError(NO_CHANGE)
         return bool(self.backlog.entries)
+
+    @property
+    def _is_fetching(self) -> bool:
+        return self._may_pause and self._pending is not None and self._pending is self._fetch
+
+    async def _wait_for_fetch(self, end: float | None) -> bool:
+        """Like `_wait`, for at least `FETCH_S`. A program may still cancel the read, as ``asyncio.timeout`` does."""
+        try:
+            return await self._wait(None if end is None else max(end, self._calls.loop.time() + FETCH_S))
+        finally:
+            if self._is_fetching:
+                self._may_pause = False
 
     async def unchanged_until(self, beyond: int) -> int:
         """Before any read: the latest version without a change. Waits while one after ``beyond`` may yet be named."""
@@ -159,7 +181,7 @@ class ReadAhead:
 
     def hang_up(self) -> None:
         """Make no call until the next read."""
-        self._next_call.cancel()
+        self._end_pause()
         pending, self._pending = self._pending, None
         self._calls.hang_up()
         if not self._calls.loop.is_closed():
@@ -172,6 +194,10 @@ class ReadAhead:
         self._calls.closed = True
         self._take_held()
         self.hang_up()
+
+    def _end_pause(self) -> None:
+        self._next_call.cancel()
+        self._is_paused = False
 
     def _take_held(self) -> list[Any]:
         held, self._held = self._held, []
@@ -224,18 +250,19 @@ class ReadAhead:
         if self.keeps_place and has_room and not self._placement.is_aborted:
             self._ask()
 
-    def _ask(self) -> None:
+    def _ask(self, *, is_fetch: bool = False) -> None:
         """Have a call under way."""
         if self._pending is not None or self._problem is not None:
             return
-        self._next_call.cancel()
+        self._end_pause()
         if self._calls.reply is None:
             with contextlib.suppress(KvorumError):  # the task meets it again, and judges it
-                self._calls.ask()
+                self._calls.ask(at_once=is_fetch)
         pending = self._calls.reply
         if pending is None or pending.done():
             pending = self._placement.spawn(self._good_reply())
         self._pending = pending
+        self._fetch = pending if is_fetch else None
         pending.add_done_callback(self._ended, context=Context())
 
     async def _good_reply(self) -> Any:
@@ -246,7 +273,7 @@ class ReadAhead:
         if pending is not self._pending:
             look_at(pending)
             return
-        self._pending = None
+        self._pending = self._fetch = None
         self._wake_readers()
         if pending.cancelled():
             return
@@ -263,7 +290,8 @@ class ReadAhead:
         self._has_failed = False
         events = self._calls.accept(answer)
         self._hold(events)
-        if events and not self._readers and not answer.has_more:
+        if events and self._may_pause and not self._readers and not answer.has_more:
+            self._is_paused = True
             pause_s = min(max(PAUSE_SHARE * self._calls.retention_s(), PAUSE_S_MIN), PAUSE_S_MAX)
             self._next_call = self._calls.loop.call_later(pause_s, self._go_on, context=Context())
         else:

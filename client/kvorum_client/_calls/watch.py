@@ -289,13 +289,13 @@ class WatchCalls:
         if self._connection is not None:
             self._caller.nodes.topology.changed(informant, self.loop.time())
 
-    def ask(self) -> None:
-        """Send the next call, if the connection still stands."""
+    def ask(self, *, at_once: bool = False) -> None:
+        """Send the next call, if the connection still stands. With ``at_once``, the node waits for no change."""
         connection = self._connection
         if connection is None or connection.retired:
             return
         self.history = self.history or self._caller.nodes.history
-        fields = watch_request(self._ranges, self.position, self._wait_s, history=self.history)
+        fields = watch_request(self._ranges, self.position, 0 if at_once else self._wait_s, history=self.history)
         self.reply = connection.watch(fields, WAIT_S + SLACK_S)
         self._logins = connection.logins
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.

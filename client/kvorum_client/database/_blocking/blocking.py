@@ -484,7 +484,8 @@ class Changes:
         Wait for the next change, for at most ``timeout`` seconds. None waits without a limit.
 
         With a timeout of 0 or less, only a change that has reached this process is returned. A change that was just
-        committed may still be on its way. So may one that was committed while an earlier change was unread.
+        committed may still be on its way. Changes that were committed while an earlier change was unread are fetched
+        first, which can outlast the timeout by one round trip, and by half a second at most.
 
         Raises:
             TimeoutError: No change came in time, also in an outage. A timeout loses no change, and costs no request.
