@@ -84,7 +84,7 @@ class _Waiting:
         """Measure the free space; returns whether it is worth another attempt."""
         disks, limits = self._gauge.disks(), Limits.of(self._settings)
         self._free_bytes = min(disk.free_bytes for disk in disks)
-        self._lacks_bytes = any(lacks_space(limits, disk, has_lacked=self._lacks_bytes) for disk in disks)
+        self._lacks_bytes = any(lacks_space(limits, disk, has_lacked=self._lacks_bytes) for disk in disks.vital)
         return not self._lacks_bytes
 
     def _lacks_inodes(self) -> bool:

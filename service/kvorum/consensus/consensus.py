@@ -116,6 +116,7 @@ class Consensus:
         self._expire_at = 0.0
         self._seen = (0, 0)
         """Applied index and reads, as of the last tick."""
+        self._frames_taken = 0
         self._forget_at = 0.0
         self._stopped = False
         self.after_tick: list[Callable[[float], None]] = []
@@ -268,6 +269,7 @@ class Consensus:
 
         Of one that is not ``seated`` only an offer of a snapshot counts; see also `ConsensusManager.message_received`.
         """
+        self._frames_taken += 1
         if kind == frames.MACHINE:
             self.manager.message_received(peer, payload, seated=seated)
         elif kind not in self._takers:
@@ -362,10 +364,15 @@ class Consensus:
     def _sweep_on(self) -> bool:
         return not self._stopped and self.standing.is_participating and self._may_do_upkeep() and self.upkeep.sweep_on()
 
-    def _work_done(self, scheduler: Scheduler) -> tuple[Index, Index, float]:
-        """Changes with each write and each read."""
+    def _work_done(self, scheduler: Scheduler) -> tuple[Index, Index, float, int]:
+        """Changes with each write and each read, also with those that a peer serves with this node's help."""
         machine = self.standing.machine
-        return machine.last_index if machine else 0, self.standing.applied_index, scheduler.reading_s
+        return (
+            machine.last_index if machine else 0,
+            self.standing.applied_index,
+            scheduler.reading_s,
+            self._frames_taken,
+        )
 
     def _may_have_deadlines(self) -> bool:
         """After a restart they may all be in the part of the log that is not applied yet."""

@@ -90,6 +90,7 @@ class Scan:
         except (OSError, ValueError):
             self._state = ScanState(Round(0, 0, wall_ms()))
         self._began_at = self._moment_of(self._state.latest)
+        self._advanced_at = -inf
         self._settled_at = clock() + interval_s / SETTLE_PARTS
         self._given: Order | None = None
         """The order that this node has given as the leader."""
@@ -175,6 +176,8 @@ class Scan:
     def _adopt(self, state: ScanState) -> None:
         if state.latest != self._state.latest:
             self._began_at = self._moment_of(state.latest)
+        elif (state.visited, state.compared) != (self._state.visited, self._state.compared):
+            self._advanced_at = self._clock()
         if (state.differences or state.outvoted) and (members := self._cluster.members()) is not None:
             replicas = [self._reader.replica, *(heard.note.replica for heard in self._heard.values())]
             state = state.without_replaced(members, replicas).with_verdicts(members)
@@ -277,7 +280,7 @@ class Scan:
 
     def _incomplete(self) -> int:
         """A round that stands still keeps the next ones from beginning. So does a leader that does not scan."""
-        overdue = int((self._clock() - self._began_at) / self._interval_s)
+        overdue = int((self._clock() - max(self._began_at, self._advanced_at)) / self._interval_s)
         return self._state.incomplete + overdue
 
     def status(self) -> dict[str, object]:

@@ -79,7 +79,8 @@ def flaw_of_source(source: Report, next_store_may_take_bytes: float) -> str | No
     if source.store_bytes > next_store_may_take_bytes:
         return (
             f"two stores don't fit: the new one needs {source.store_bytes / 1e6:,.0f} MB, and the volume has room for "
-            f"{max(0, next_store_may_take_bytes) / 1e6:,.0f} MB. Enlarge the volume, or {REPLACE_VOLUME}"
+            f"{max(0, next_store_may_take_bytes) / 1e6:,.0f} MB beside its headroom. "
+            f"Delete keys, enlarge the volume, or {REPLACE_VOLUME}"
         )
     return None
 

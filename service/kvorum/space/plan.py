@@ -128,10 +128,10 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
     }
     headroom, shares_disk = headrooms[disks.store], disks.log == disks.store
     fullness = _fullness(headroom, last.fullness)
-    quota_bytes = _quota(limits, disks.store, usage.log_bytes if shares_disk else 0)
+    quota_bytes = min(filter(None, (limits.quota_bytes, _share_for_store(limits, disks, usage))), default=0)
     until_quota_bytes = quota_bytes - usage.store.bytes if quota_bytes else inf
     store_may_grow_bytes = min(may_grow[disks.store], until_quota_bytes)
-    must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in headrooms)
+    must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in disks.vital)
     return Plan(
         fullness=fullness,
         writable_bytes=inf if _peers_have_more(limits, disks, usage, last) else _writable(headroom, fullness, usage),
@@ -171,7 +171,7 @@ def _headroom(limits: Limits, disk: Disk, disks: Disks, usage: Usage, last: Plan
     own_bytes = store.bytes + (usage.log_bytes if disk == disks.log else 0)
     # Unfinished files are neither free nor part of the store.
     capacity_bytes = max(disk.free_bytes + own_bytes, last.capacity_bytes if store.is_writing else 0)
-    size_bytes = _headroom_size(limits, disk, capacity_bytes)
+    size_bytes = _headroom_size(limits, disk, disks, capacity_bytes)
     merge_bytes = kept_for_merge(store, usage.uncommitted_bytes)
     full_at, used_up_at = max(size_bytes, merge_bytes), max(size_bytes / 2, merge_bytes)
     unclaimed_bytes = capacity_bytes - own_bytes - store.unflushed_bytes - COPIES * usage.uncommitted_bytes
@@ -186,8 +186,8 @@ def _headroom(limits: Limits, disk: Disk, disks: Disks, usage: Usage, last: Plan
     )
 
 
-def _headroom_size(limits: Limits, disk: Disk, capacity_bytes: int) -> float:
-    if limits.volume_share:
+def _headroom_size(limits: Limits, disk: Disk, disks: Disks, capacity_bytes: int) -> float:
+    if limits.volume_share and disk == disks.of_share:
         return min(capacity_bytes * (1 - limits.volume_share), HEADROOM_BYTES_MAX)
     return max(min(capacity_bytes * HEADROOM_SHARE, HEADROOM_BYTES_MAX), HEADROOM_MIN_FREES * limits.min_free_on(disk))
 
@@ -216,20 +216,19 @@ def _writable(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
     return min(until_full, with_their_merge)
 
 
-def _quota(limits: Limits, disk: Disk, log_bytes: int) -> int:
-    return min(filter(None, (limits.quota_bytes, _share_for_store(limits, disk, log_bytes))), default=0)
-
-
-def _share_for_store(limits: Limits, disk: Disk, log_bytes: int) -> int:
+def _share_for_store(limits: Limits, disks: Disks, usage: Usage) -> int:
     """0 without a share. On a small volume the log takes a large part of the space, and deletes do not shorten it."""
-    return max(1, int(limits.volume_share * disk.total_bytes) - log_bytes) if limits.volume_share else 0
+    if not limits.volume_share:
+        return 0
+    log_bytes = usage.log_bytes if disks.log == disks.of_share else 0
+    return max(1, int(limits.volume_share * disks.of_share.total_bytes) - log_bytes)
 
 
 def _until_share(limits: Limits, disks: Disks, usage: Usage) -> float:
     """By how much the log may grow until the store is at its quota. A quota in bytes is about the store alone."""
-    if not limits.volume_share or disks.log != disks.store:
+    if not limits.volume_share or disks.log != disks.of_share:
         return inf
-    return _share_for_store(limits, disks.store, usage.log_bytes) - usage.store.bytes
+    return _share_for_store(limits, disks, usage) - usage.store.bytes
 
 
 def _reserve_bytes(headroom: _Headroom, quota_bytes: int) -> float:

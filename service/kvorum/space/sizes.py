@@ -61,7 +61,9 @@ def sizes(settings: Settings, limits: Limits, found: Found, *, embedded: bool = 
     if not limits.keeps_headroom:
         return Sizes(buffer_mb, segment_bytes, retain_bytes)
     disks = found.disks()
-    scale = min(1.0, max(SCALE_MIN, _capacity(disks.store, found) / SMALL_VOLUME_BYTES))
+    # This process opens the next store with the same sizes.
+    store_capacity = min(_capacity(disk, found) for disk in {disks.store, disks.next_store})
+    scale = min(1.0, max(SCALE_MIN, store_capacity / SMALL_VOLUME_BYTES))
     if buffer_mb == default.rocksdb.write_buffer_size_mb:
         buffer_mb *= scale
     log_capacity = _capacity(disks.log, found)

@@ -52,6 +52,8 @@ class Disk(NamedTuple):
     total_bytes: int
     device: int = 0
     """Tells two disks with equal figures apart."""
+    path: str = ""
+    """A directory of the node on this disk, for messages."""
 
 
 class Disks(NamedTuple):
@@ -67,6 +69,16 @@ class Disks(NamedTuple):
     def one(cls, disk: Disk) -> Disks:
         """All files lie on this disk."""
         return cls(disk, disk, disk, disk)
+
+    @property
+    def of_share(self) -> Disk:
+        """The disk that ``quota.volume_share`` means. Moving the store to another disk never lowers the quota."""
+        return max(self.store, self.directory, key=lambda disk: disk.total_bytes)
+
+    @property
+    def vital(self) -> tuple[Disk, Disk]:
+        """A node withdraws before one of these is full. The log can use its disk up, and then waits for space."""
+        return self.directory, self.store
 
 
 class Usage(NamedTuple):

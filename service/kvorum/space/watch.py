@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum.space.plan import Plan, plan
+from kvorum.space.plan import Plan, lacks_space, plan
 from kvorum.space.usage import Fullness
 
 if TYPE_CHECKING:
@@ -71,20 +71,25 @@ class SpaceWatch:
         """Measure the disks, and make a new plan."""
         last, disks = self.plan, self.gauge.disks()
         self.plan = plan(self._limits, disks, usage, last)
-        self._log_changes(last, disks.store.free_bytes)
+        self._log_changes(last, disks)
         return self.plan
 
     def lacks_inodes(self) -> bool:
         """Whether inodes are what is missing now, and not bytes."""
         return not self.plan.must_withdraw and self.gauge.lacks_inodes()
 
-    def _log_changes(self, last: Plan, free_bytes: int) -> None:
+    def _log_changes(self, last: Plan, disks: Disks) -> None:
+        if self.plan.must_withdraw and not last.must_withdraw:
+            for disk in dict.fromkeys(disks.vital):
+                if lacks_space(self._limits, disk):
+                    text = "a disk has less free space than database.reserve_bytes"
+                    self._logger.warning(text, path=disk.path, free_bytes=disk.free_bytes)
         was_full, is_full = last.fullness == Fullness.FULL, self.plan.fullness == Fullness.FULL
         if is_full and not was_full:
             text = "the disk is nearly full: the rest is kept for deletes and compactions"
-            self._logger.warning(text, free_bytes=free_bytes)
+            self._logger.warning(text, path=disks.store.path, free_bytes=disks.store.free_bytes)
         elif was_full and not is_full:
-            self._logger.info("the disk has room for all writes again", free_bytes=free_bytes)
+            self._logger.info("the disk has room for all writes again", free_bytes=disks.store.free_bytes)
         if self.plan.is_over_quota and not last.is_over_quota:
             text = "the store has reached its quota: only deletes, leases, locks, sessions and workers can write"
             self._logger.warning(text, limit_bytes=self.plan.quota_bytes)

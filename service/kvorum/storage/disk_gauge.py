@@ -53,7 +53,9 @@ class DiskGauge:
             device = place.stat().st_dev
             if device not in measured:
                 volume = self._statvfs(place)
-                measured[device] = Disk(volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize, device)
+                measured[device] = Disk(
+                    volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize, device, str(place)
+                )
             return measured[device]
 
         store = self._store()

@@ -17,7 +17,8 @@ from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client._toolkit import Reserved
 from tests.releases.released import FIFTH, output
-from tests.support.harness import DEFAULT_SEGMENTS
+from tests.support.harness import DEFAULT_SEGMENTS, says
+from tests.support.harness import kvorum as command
 from tests.support.volumes import fill, small_volume
 from tests.support.waiting import until
 
@@ -273,6 +274,17 @@ async def test_leader_with_other_files_on_its_volume_stops_no_cluster(make_clust
         with kvorum.connect(url_of(cluster)) as db:
             db.set_many({number: VALUES.randbytes(MEBIBYTE) for number in range(6)})
             assert takes(db, 4)
+
+
+async def test_reclaim_on_a_disk_that_other_files_have_filled_says_so(make_cluster):
+    """The node has withdrawn, so it sweeps nothing."""
+    cluster = make_cluster(1, settings=DEFAULT_SEGMENTS, patient=False)
+    with volumes_of(cluster) as [volume]:
+        node = await cluster.serve()
+        fill(volume, leave=MEBIBYTE)
+        await says(node, "a disk has less free space than database.reserve_bytes")
+        done = await asyncio.to_thread(command, "reclaim", "--url", cluster.url, "--timeout", "1")
+        assert "waits for free space on the disk" in done.stdout
 
 
 async def test_store_behind_a_link_fills_its_own_disk_and_gets_the_space_back(make_cluster, volume):

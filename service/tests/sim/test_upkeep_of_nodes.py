@@ -16,15 +16,20 @@ SLICE_S = 0.001
 SHARE_OF_TICKS = (STEP_S + SLICE_S) / TICK_S
 
 
+def sweep_for_ever(process, slices):
+    def steps():
+        while True:
+            process.loop.block(SLICE_S)
+            slices.append(process.clock())
+            yield 0
+
+    sweeper = process.executor.sweeper
+    sweeper._span, sweeper._steps = (0, process.executor.low_watermark), steps()
+
+
 def share_of_endless_sweep(read_every_s=None, *, is_stalled=False):
     """The share of one second that the sweep of a lone node takes."""
     world, slices = World(1, nodes=1), []
-
-    def sweep(process):
-        while True:
-            process.loop.block(SLICE_S)
-            slices.append(world.now())
-            yield 0
 
     def refuse(_batch):
         raise WriteStalledError
@@ -40,8 +45,7 @@ def share_of_endless_sweep(read_every_s=None, *, is_stalled=False):
             read(process)
         if is_stalled:
             process.staging.engine.write = refuse
-        sweeper = process.executor.sweeper
-        sweeper._span, sweeper._steps = (0, process.executor.low_watermark), sweep(process)
+        sweep_for_ever(process, slices)
         await asyncio.sleep(1)
 
     world.run(story())
@@ -57,6 +61,27 @@ def test_sweep_takes_the_time_that_nobody_else_needs(read_every_s):
 def test_sweep_beside_2000_requests_a_second_gets_only_its_share_of_each_tick():
     """It still advances."""
     assert 0.05 < share_of_endless_sweep(read_every_s=0.0005) <= SHARE_OF_TICKS
+
+
+def test_leader_leaves_its_time_to_the_reads_that_a_follower_serves():
+    """Each of them needs the leader's answer."""
+    world, slices = World(1), []
+    world.network.delay_s_max = 0.0005
+
+    async def read(follower):
+        while True:
+            await world.get(0, follower, b"key")
+
+    async def story():
+        await Stage(world).start()
+        leader = world.leader()
+        readers = [asyncio.ensure_future(read((leader.node_id + 1) % 3)) for _ in range(4)]
+        sweep_for_ever(leader, slices)
+        await asyncio.sleep(1)
+        assert not any(reader.done() for reader in readers)
+
+    world.run(story())
+    assert 0.05 < len(slices) * SLICE_S < 2 * SHARE_OF_TICKS
 
 
 def test_sweep_does_not_spin_while_the_engine_takes_no_writes():

@@ -57,6 +57,8 @@ class Reclaimer:
     def waits_for(self) -> str | None:
         """What holds a running reclaim up, in words; None while it works."""
         upkeep = self._consensus.upkeep
+        if not self._consensus.standing.has_space:
+            return "free space on the disk"
         if upkeep.is_reclaiming and not upkeep.files().lacks_space:
             return None
         if self._stores.has_other_store:

@@ -92,7 +92,7 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
     store = store_path(path)
     disks = DiskGauge(path, lambda: store, statvfs).disks()
-    for place, disk in ((path, disks.directory), (path / LOG, disks.log), (store, disks.store)):
+    for place, disk in zip((path, store), disks.vital, strict=True):
         if lacks_space(Limits.of(settings), disk):
             free = f"{disk.free_bytes >> 20} MiB are free on the volume of {place}"
             return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]

@@ -17,5 +17,5 @@ def lag_ms(state: KvStoreExecutor, clock_ms: int) -> int:
     """How long the oldest deadline has been due at a time of the cluster's clock; it reads only that deadline's row."""
     if not state.keys_due(clock_ms):
         return 0
-    oldest, _ = next(iter(state.view().iterate(state.lifetimes.looked_to, DEADLINE_PREFIX_END)))
+    oldest, _ = next(iter(state.engine.iterate(state.lifetimes.looked_to, DEADLINE_PREFIX_END)))
     return clock_ms - int.from_bytes(oldest[_DEADLINE], "big")

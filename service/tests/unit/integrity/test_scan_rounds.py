@@ -220,3 +220,12 @@ async def test_round_that_stands_still_counts_as_incomplete_scans(cluster):
     await cluster.after(DAY_S, until=lambda: True)
     cluster.now_s += 3 * DAY_S
     assert cluster.statuses("incomplete") == [4] * 3
+
+
+async def test_round_that_takes_many_intervals_counts_once_while_it_advances(cluster):
+    """A large store, or a short interval, must raise no alert."""
+    leader = cluster.nodes[0]
+    for _ in range(5):
+        before = leader.scan._state.compared if leader.pieces else b""
+        await cluster.after(DAY_S, until=lambda before=before: leader.scan._state.compared > before)
+        assert leader.status["incomplete"] == 1

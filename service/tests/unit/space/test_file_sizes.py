@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.config.settings import Database, Settings, Wal
 from kvorum.space.sizes import sizes
-from kvorum.space.usage import Limits
+from kvorum.space.usage import Disk, Disks, Limits
 from kvorum.storage.disk_gauge import DiskGauge
 
 MIB = 1 << 20
@@ -40,3 +40,10 @@ def test_own_files_count_as_capacity_and_the_first_segment_fits(tmp_path):
         file.truncate(252 * MIB)
     made = sizes_on(tmp_path, 4)
     assert (made.write_buffer_size_mb, made.segment_bytes) == (2, MIB)
+
+
+def test_store_on_a_mount_point_has_the_sizes_of_the_disk_where_a_rebuild_puts_it():
+    """The node does not start again in between."""
+    small, large = Disk(256 * MIB, 256 * MIB, 1), Disk(100_000 * MIB, 100_000 * MIB, 2)
+    found = SimpleNamespace(disks=lambda: Disks(small, small, large, small), own_bytes_on=lambda _: 0, log_bytes=int)
+    assert sizes(Settings(), Limits.of(Settings()), found).write_buffer_size_mb == 2

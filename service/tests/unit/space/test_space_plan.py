@@ -198,7 +198,7 @@ def test_store_is_judged_by_its_own_disk():
 
 def test_log_is_trimmed_for_its_own_disk_and_takes_nothing_from_the_share_of_the_store():
     """A short disk of the log refuses no write."""
-    made = apart(log=(10, 60), limits=DEFAULT._replace(volume_share=0.5))
+    made = apart(log=(7, 57), limits=DEFAULT._replace(volume_share=0.5))
     assert (made.must_trim_log, made.full_by, made.quota_bytes / MIB) == (True, None, 500)
     assert made.log_for_archive_bytes == made.log_for_snapshot_bytes < 0
 
@@ -208,7 +208,15 @@ def test_store_after_a_mount_point_needs_room_on_the_disk_of_the_directory():
     assert apart(directory=(400, 400), is_mount_point=True).next_store_may_take_bytes / MIB == 300
 
 
-@pytest.mark.parametrize("place", ["directory", "log", "store"])
-def test_node_withdraws_for_any_of_its_disks(place):
+@pytest.mark.parametrize(("place", "withdraws"), [("directory", True), ("store", True), ("log", False)])
+def test_node_withdraws_for_the_disks_of_directory_and_store(place, withdraws):
     """At a twentieth of that disk."""
-    assert [apart(**{place: (free, 1000)}).must_withdraw for free in (50, 49)] == [False, True]
+    assert [apart(**{place: (free, 1000)}).must_withdraw for free in (50, 49)] == [False, withdraws]
+
+
+@pytest.mark.parametrize(("directory", "store"), [(10_000, 400), (400, 10_000)])
+def test_share_is_of_the_larger_disk(directory, store):
+    """A tenth of the small disk is less than the store, with which a cluster of 0.11.0 may run."""
+    disks = {"directory": (directory, directory), "store": (store - 100, store)}
+    made = apart(**disks, limits=DEFAULT._replace(volume_share=0.1))
+    assert (made.quota_bytes / MIB, made.full_by) == (1000, None)
