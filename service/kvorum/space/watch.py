@@ -71,6 +71,8 @@ class SpaceWatch:
         """Measure the disks, and make a new plan."""
         last, disks = self.plan, self.gauge.disks()
         self.plan = plan(self._limits, disks, usage, last)
+        if self.plan.must_withdraw and not last.must_withdraw:
+            self._log_short_disks(disks)
         self._log_changes(last, disks)
         return self.plan
 
@@ -78,12 +80,13 @@ class SpaceWatch:
         """Whether inodes are what is missing now, and not bytes."""
         return not self.plan.must_withdraw and self.gauge.lacks_inodes()
 
+    def _log_short_disks(self, disks: Disks) -> None:
+        for disk in dict.fromkeys(disks.vital):
+            if lacks_space(self._limits, disk):
+                text = "a disk has less free space than database.reserve_bytes"
+                self._logger.warning(text, path=disk.path, free_bytes=disk.free_bytes)
+
     def _log_changes(self, last: Plan, disks: Disks) -> None:
-        if self.plan.must_withdraw and not last.must_withdraw:
-            for disk in dict.fromkeys(disks.vital):
-                if lacks_space(self._limits, disk):
-                    text = "a disk has less free space than database.reserve_bytes"
-                    self._logger.warning(text, path=disk.path, free_bytes=disk.free_bytes)
         was_full, is_full = last.fullness == Fullness.FULL, self.plan.fullness == Fullness.FULL
         if is_full and not was_full:
             text = "the disk is nearly full: the rest is kept for deletes and compactions"

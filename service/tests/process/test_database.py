@@ -550,7 +550,7 @@ def test_program_ends_while_a_look_at_the_volume_is_due() -> None:
     """The loop goes on for a moment after the store has closed. Here a look is due in every turn."""
     program = """
 import kvorum, kvorum.app.node
-kvorum.app.node.SPACE_LOOK_S = 0
+kvorum.app.node.LOOK_S = 0
 db = kvorum.connect("memory:")
 db.set("x", 1)
 """

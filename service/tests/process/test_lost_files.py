@@ -87,7 +87,7 @@ async def test_embedded_database_that_fails_while_it_is_closed_raises_the_reason
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The store cannot be flushed, and the node has not noticed anything before."""
-    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", 3600)
+    monkeypatch.setattr("kvorum.app.node.LOOK_S", 3600)
     db = connect_async(f"file:{tmp_path}/data")
     await db.set("x", 1)
     shutil.rmtree(tmp_path / "data")

@@ -79,7 +79,7 @@ def test_swap_at_a_random_moment_harms_neither_directory(directories, monkeypatc
     """Writes, flushes, compactions and new segments are under way. In some seeds the owner does not look in time."""
     chance, swap, (live, copy, aside) = random.Random(seed), SWAPS[seed % len(SWAPS)], directories
     monkeypatch.setattr("kvorum.space.sizes.EMBEDDED_SEGMENT_BYTES", 1)
-    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", (0.25, 0.001, 3600)[seed % 3])
+    monkeypatch.setattr("kvorum.app.node.LOOK_S", (0.25, 0.001, 3600)[seed % 3])
     before, acknowledged, swapped = contents(copy), {}, threading.Event()
     db = kvorum.connect(f"file:{live}?values=bytes&timeout=60&exclusive={str(seed < 6).lower()}")
     owner = db.db.client._node
@@ -124,7 +124,7 @@ def test_swap_at_a_random_moment_harms_neither_directory(directories, monkeypatc
 def test_program_opens_the_replacement_at_once(directories, monkeypatch, swap):
     """Its former node has not noticed the swap, and has writes to flush."""
     live, copy, aside = directories
-    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", 3600)
+    monkeypatch.setattr("kvorum.app.node.LOOK_S", 3600)
     with kvorum.connect(f"file:{live}") as former:
         former.set("unflushed", 1)
         swap(live, copy, aside)
@@ -149,7 +149,7 @@ def test_other_process_does_not_take_over_the_copy(directories, swap):
 def test_files_replaced_one_by_one_are_not_flushed_over(directories, monkeypatch):
     """The directories stay, as with rsync --delete."""
     live, copy, _ = directories
-    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", 3600)
+    monkeypatch.setattr("kvorum.app.node.LOOK_S", 3600)
     db = kvorum.connect(f"file:{live}")
     db.set("unflushed", 1)
     for path in contents(live):
@@ -163,7 +163,7 @@ def test_files_replaced_one_by_one_are_not_flushed_over(directories, monkeypatch
 def test_store_that_is_replaced_alone_stops_its_owner_and_is_filled_from_the_log(directories, monkeypatch):
     """The log has stayed, and has every write."""
     live, copy, aside = directories
-    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", 3600)
+    monkeypatch.setattr("kvorum.app.node.LOOK_S", 3600)
     db = kvorum.connect(f"file:{live}")
     db.set("written", "today")
     (live / "node_0" / "state").rename(aside)
