@@ -275,8 +275,9 @@ class MemoryEngine:
         """Without `tables`, there are none unless a test sets ``file_bytes``, and a sweep is always due."""
         return EngineFiles(self.file_bytes, float("inf")) if self.tables is None else self.tables.files()
 
-    def tend(self) -> None:
+    def tend(self, files: EngineFiles) -> None:
         """Let the compactions of `tables` go on."""
+        del files
         if self.tables is not None:
             self.tables.tend(self.row_bytes)
 

@@ -73,7 +73,7 @@ class NodeFiles:
             if needs_ports:
                 check_ports(settings)
             directory.tidy()
-            gauge = DiskGauge(directory.path, lambda: directory.state_path)
+            gauge = DiskGauge(directory.path, directory.store_name)
             self.sizes = sizes(settings, limits, gauge, embedded=embedded)
             self.space = SpaceWatch(limits, self.sizes, gauge, logger)
             tuning = replace(engine_tuning(settings, self.sizes, self.space), is_awaited=is_awaited)

@@ -19,7 +19,7 @@ from kvorum.core.errors import ErrorCode, OutOfSpaceError, Refusal
 from kvorum.observe.metrics import Metric, gauge, render
 from kvorum.space.plan import lacks_space
 from kvorum.space.usage import Limits
-from kvorum.storage.data_directory import store_path
+from kvorum.storage.data_directory import store_name
 from kvorum.storage.disk_gauge import DiskGauge
 
 if TYPE_CHECKING:
@@ -74,7 +74,7 @@ class _Waiting:
 
     def __init__(self, settings: Settings, error: OutOfSpaceError) -> None:
         self.reason = str(error)
-        self._gauge = DiskGauge(settings.data_directory, partial(store_path, settings.data_directory))
+        self._gauge = DiskGauge(settings.data_directory, partial(store_name, settings.data_directory))
         self._free_bytes = 0
         self._lacks_bytes = False
         self._settings = settings

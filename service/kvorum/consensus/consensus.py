@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.upkeep.retention import RetainedState
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
+    from kvorum.core.ports import EngineFiles
     from kvorum.space.plan import Plan
     from kvorum.statemachine.executor import KvStoreExecutor
 
@@ -408,8 +409,6 @@ class Consensus:
         )
         if plan.must_trim_log and standing.machine is not None and not (standing.installing or self._stopped):
             self.cutter.cut(margin=False)  # that needs no quorum, and no free space
-        if self._store.files().has_orphans and self.applier.has_space and not standing.damage.may_be_in_table:
-            self.applier.flush_now()
 
     def _plan_space(self) -> Plan:
         standing, linked = self.standing, self.contacts.linked()
@@ -421,8 +420,13 @@ class Consensus:
             peers=tuple(linked[voter][1].fullness for voter in standing.members.voters if voter in linked),
             quorum=standing.members.quorum,
         )
-        self._store.engine.tend()
+        self._tend_store(usage.store)
         return standing.space.look(usage)
+
+    def _tend_store(self, files: EngineFiles) -> None:
+        self._store.engine.tend(files)
+        if files.has_orphans and self.applier.has_space and not self.standing.damage.may_be_in_table:
+            self.applier.flush_now()
 
     def _has_replayed(self) -> bool:
         return self.standing.applied_index >= self._log.recovered.last_index

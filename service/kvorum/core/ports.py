@@ -159,8 +159,8 @@ class StorageEngine(View, Protocol):
         """Costs a few microseconds, and changes nothing."""
         ...
 
-    def tend(self) -> None:
-        """Pause the engine's own compactions while they might not fit the disk. Call it several times a second."""
+    def tend(self, files: EngineFiles) -> None:
+        """Pause the engine's own compactions while they might not fit. Call it often, with the latest `files`."""
         ...
 
     def row_bytes(self) -> int:

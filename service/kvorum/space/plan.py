@@ -14,7 +14,6 @@ An example in MiB: a disk of 400 holds a store of 200 and a log of 40, so 160 ar
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
 
@@ -52,8 +51,7 @@ AMPLE_PARTS: Final = 10
 _NO_STORE: Final = EngineFiles(0, 0.0)
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(NamedTuple):
     """What a node may do until its next look at the disks. The defaults are those of disks without an end."""
 
     fullness: Fullness = Fullness.ROOMY
@@ -132,9 +130,10 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
     until_quota_bytes = quota_bytes - usage.store.bytes if quota_bytes else inf
     store_may_grow_bytes = min(may_grow[disks.store], until_quota_bytes)
     must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in disks.vital)
+    is_only_short_one = fullness != Fullness.ROOMY and _peers_have_more(limits, disks, usage, last)
     return Plan(
         fullness=fullness,
-        writable_bytes=inf if _peers_have_more(limits, disks, usage, last) else _writable(headroom, fullness, usage),
+        writable_bytes=inf if is_only_short_one else _writable(headroom, fullness, usage),
         quota_bytes=quota_bytes,
         is_over_quota=until_quota_bytes <= 0,
         store_may_grow_bytes=store_may_grow_bytes,

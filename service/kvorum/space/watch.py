@@ -47,7 +47,7 @@ class Endless:
     """The `Space` for parts that run without a disk."""
 
     def __init__(self, fixed: Plan | None = None) -> None:
-        self.plan = fixed or Plan()
+        self.plan = Plan() if fixed is None else fixed
 
     def look(self, usage: Usage) -> Plan:  # noqa: ARG002 - the protocol's name
         """The plan stays."""

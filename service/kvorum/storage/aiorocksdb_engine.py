@@ -289,7 +289,7 @@ class AiorocksdbEngine:
             self._refuse()
         return self._compactor.files()
 
-    def tend(self) -> None:
+    def tend(self, files: EngineFiles) -> None:
         """The package cannot pause compactions."""
 
     def row_bytes(self) -> int:

@@ -259,6 +259,10 @@ class DataDirectory:
         """Directory of the store."""
         return self.path / self._store
 
+    def store_name(self) -> str:
+        """The last part of `state_path`, which takes much longer to make."""
+        return self._store
+
     def store_route(self, path: Path | None = None) -> Path:
         """
         What to give a storage engine: the way to the store, or to one of `new_store_path`.
@@ -515,10 +519,10 @@ def refuse_algorithm(path: Path, recorded: str, wanted: str) -> None:
         raise StartupError(msg)
 
 
-def store_path(path: Path) -> Path:
-    """The directory of the store, in a data directory that is not open."""
+def store_name(path: Path) -> str:
+    """The name of the store, in a data directory that is not open."""
     name, _, _ = _read_store(path)
-    return path / name
+    return name
 
 
 def check_engine(path: Path, wanted: str) -> None:

@@ -20,19 +20,24 @@ class DiskGauge:
     """`space.watch.Gauge` for a data directory, whose log and store may lie on other disks."""
 
     def __init__(
-        self, path: Path, store: Callable[[], Path], statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
+        self, path: Path, store_name: Callable[[], str], statvfs: Callable[[Path], os.statvfs_result] = os.statvfs
     ) -> None:
         """
         Nothing is measured yet.
 
         Args:
             path: The data directory, which need not exist yet.
-            store: Returns the directory of the present store.
+            store_name: Returns the name of the present store.
             statvfs: The system call; replaced in tests.
         """
         self._path = path
         self._log = path / LOG
-        self._store = store
+        self._store_name = store_name
+        self._located_for = ""
+        self._devices: list[int] = []
+        """In the order of `Disks`."""
+        self._places: dict[int, Path] = {}
+        """One directory on each of those devices."""
         self._statvfs = statvfs
         self._last: Disks | None = None
 
@@ -46,23 +51,24 @@ class DiskGauge:
         return self._last
 
     def _measure(self) -> Disks:
+        if (store := self._store_name()) != self._located_for:
+            self._locate(self._path / store)
+            self._located_for = store
         measured: dict[int, Disk] = {}
+        for device, place in self._places.items():
+            volume = self._statvfs(place)
+            free_bytes, total_bytes = volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize
+            measured[device] = Disk(free_bytes, total_bytes, device, str(place))
+        return Disks(*map(measured.__getitem__, self._devices))
 
-        def disk_of(place: Path) -> Disk:
-            place = nearest(place)
-            device = place.stat().st_dev
-            if device not in measured:
-                volume = self._statvfs(place)
-                measured[device] = Disk(
-                    volume.f_bavail * volume.f_frsize, volume.f_blocks * volume.f_frsize, device, str(place)
-                )
-            return measured[device]
-
-        store = self._store()
-        own_disk, store_disk = disk_of(self._path), disk_of(store)
+    def _locate(self, store: Path) -> None:
+        """Find the disk of each part. Only a new store changes that."""
         # The store that follows a mount point goes to the data directory's disk.
-        next_disk = store_disk if store_disk == own_disk or store.is_symlink() else own_disk
-        return Disks(directory=own_disk, log=disk_of(self._log), store=store_disk, next_store=next_disk)
+        parts = [nearest(part) for part in (self._path, self._log, store, store if store.is_symlink() else self._path)]
+        self._devices = [part.stat().st_dev for part in parts]
+        self._places = {}
+        for device, part in zip(self._devices, parts, strict=True):
+            self._places.setdefault(device, part)
 
     def lacks_inodes(self) -> bool:
         """Whether a disk has free bytes, but takes no more files."""

@@ -165,9 +165,13 @@ class Compactor:
         return int(self._tables.text(f"rocksdb.{name}") or 0)
 
     def pause_if_cramped(self) -> None:
+        """As `pause_unless_fitting`, with the present sizes."""
+        if not self._closing:
+            self.pause_unless_fitting(unmerged_bytes(self._tables.text), self._figure("cur-size-all-mem-tables"))
+
+    def pause_unless_fitting(self, unmerged: int, unflushed: int) -> None:
         """Let RocksDB compact by itself only while the unmerged files would fit once more."""
         if not self._closing:
-            unmerged, unflushed = unmerged_bytes(self._tables.text), self._figure("cur-size-all-mem-tables")
             fits = merges.merge_fits(self._output_max(), unmerged_bytes=unmerged, unflushed_bytes=unflushed)
             self._tables.pause_compactions(paused=not fits)
 

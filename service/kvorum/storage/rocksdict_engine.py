@@ -361,9 +361,9 @@ class RocksdictEngine:
         """The size of the files, and how it stands with compactions."""
         return self._compactor.files()
 
-    def tend(self) -> None:
+    def tend(self, files: EngineFiles) -> None:
         """See `core.ports.StorageEngine.tend`."""
-        self._compactor.pause_if_cramped()
+        self._compactor.pause_unless_fitting(files.unmerged_bytes, files.unflushed_bytes)
 
     def row_bytes(self) -> int:
         """Bytes of all rows before compression."""

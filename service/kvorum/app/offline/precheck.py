@@ -15,7 +15,7 @@ from kvorum.core.errors import StartupError
 from kvorum.security.declared import read_declared
 from kvorum.space.plan import lacks_space
 from kvorum.space.usage import Limits
-from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm, store_path
+from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm, store_name
 from kvorum.storage.disk_gauge import DiskGauge
 from kvorum.storage.free_space import NO_INODES, place_without_inodes
 from kvorum.storage.layout import LOG
@@ -90,9 +90,9 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         own = first_configuration(settings).member(settings.node_id)
         for _, members in reversed(log.configurations):  # the advice must fit the newest members
             check_place(members, found.incarnation, settings.node_id, own, listed=settings.multi_node)
-    store = store_path(path)
+    store = store_name(path)
     disks = DiskGauge(path, lambda: store, statvfs).disks()
-    for place, disk in zip((path, store), disks.vital, strict=True):
+    for place, disk in zip((path, path / store), disks.vital, strict=True):
         if lacks_space(Limits.of(settings), disk):
             free = f"{disk.free_bytes >> 20} MiB are free on the volume of {place}"
             return [f"{free}, less than [database] reserve_bytes: the node would start, and take no writes"]

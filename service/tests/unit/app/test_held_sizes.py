@@ -28,7 +28,7 @@ def test_held_tables_count_as_free_space_until_and_after_their_release(name, tmp
         return SimpleNamespace(f_frsize=1, f_blocks=VOLUME_BYTES, f_bavail=VOLUME_BYTES - used)
 
     engine = open_engine(name, tmp_path)
-    space = SimpleNamespace(gauge=DiskGauge(tmp_path, lambda: tmp_path, statvfs), plan=Plan())
+    space = SimpleNamespace(gauge=DiskGauge(tmp_path, lambda: ".", statvfs), plan=Plan())
     node = SimpleNamespace(stores=SimpleNamespace(engine=engine), space=space)
     batch = engine.batch()
     batch.put(b"key", random.Random(1).randbytes(100_000))

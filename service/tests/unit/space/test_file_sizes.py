@@ -14,7 +14,7 @@ MIB = 1 << 20
 
 def sizes_on(path, free_mib, *, embedded=False, **sections):
     settings, volume = Settings(**sections), SimpleNamespace(f_frsize=MIB, f_bavail=free_mib, f_blocks=200_000)
-    gauge = DiskGauge(path, lambda: path / "state", lambda _: volume)
+    gauge = DiskGauge(path, lambda: "state", lambda _: volume)
     return sizes(settings, Limits.of(settings, embedded=embedded), gauge, embedded=embedded)
 
 

@@ -32,7 +32,7 @@ class Volume:
 
 
 def gauge_of(path, statvfs):
-    return DiskGauge(path, lambda: path / "state", statvfs)
+    return DiskGauge(path, lambda: "state", statvfs)
 
 
 def test_last_figures_stand_while_a_disk_does_not_answer(tmp_path):
