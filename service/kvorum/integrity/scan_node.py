@@ -205,7 +205,7 @@ class _Files:
         self._table_bytes = 0
 
     def store_name(self) -> str:
-        return self._node.directory.state_path.name
+        return self._node.directory.store_name()
 
     def has_ample_space(self) -> bool:
         return self._node.consensus.standing.space.plan.is_ample

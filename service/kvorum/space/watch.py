@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from kvorum.space.usage import Disks, Limits, Usage
 
 LOOK_S: Final = 0.25
-"""How often a node has its consensus look at the space; a look costs some tens of microseconds."""
+"""How often a node has its consensus look at the space."""
 
 
 class Gauge(Protocol):
