@@ -241,6 +241,7 @@ class MemoryEngine:
             self._flushed.apply(changes)
         if self.tables is not None:
             self.tables.flushed(_bytes_of(self._unflushed[:count]))
+            self.tables.merge()
         del self._unflushed[:count]
 
     def compact(self, kept_share: float = 1.0) -> None:

@@ -103,14 +103,19 @@ class Tables:
 
     def tend(self, alive_bytes: Callable[[], int]) -> None:
         """End the compaction whose time has come, and begin the next one if that fits."""
+        self.merge()
+        if self._running is None and self._unpassed_bytes:
+            self._begin_stretch(self._output_max(), alive_bytes)
+
+    def merge(self) -> None:
+        """RocksDB begins a merge that is due right after a flush. It waits for no look at the disks."""
         if self._running is not None and self.site.now() >= self._running.ends_at:
             self._finish(self._running)
-        if self._running is None:
-            output_max = merges.output_max(self.site.free_bytes(), self.site.tuning.space_plan().replay_bytes)
-            if self._unpassed_bytes:
-                self._begin_stretch(output_max, alive_bytes)
-            else:
-                self._begin_merge(output_max)
+        if self._running is None and not self._unpassed_bytes:
+            self._begin_merge(self._output_max())
+
+    def _output_max(self) -> float:
+        return merges.output_max(self.site.free_bytes(), self.site.tuning.space_plan().replay_bytes)
 
     def _begin_merge(self, output_max: float) -> None:
         size = self.unmerged_bytes

@@ -419,6 +419,7 @@ class Consensus:
             has_replayed=self._has_replayed(),
             peers=tuple(linked[voter][1].fullness for voter in standing.members.voters if voter in linked),
             quorum=standing.members.quorum,
+            now=self.clock(),
         )
         self._tend_store(usage.store)
         return standing.space.look(usage)

@@ -18,6 +18,7 @@ from math import inf
 from typing import Final, NamedTuple
 
 from kvorum.core.ports import EngineFiles
+from kvorum.space.lows import Lows
 from kvorum.space.merges import MEBIBYTE, MERGE_MARGIN, kept_for_merge
 from kvorum.space.usage import STORE_COPIES, Disk, Disks, Fullness, Limits, Usage
 
@@ -30,6 +31,9 @@ HEADROOM_MIN_FREES: Final = 4
 
 COPIES: Final = 1 + STORE_COPIES
 """The bytes on the disk for each byte of a write: in the log, and in the store as the current value and as history."""
+
+COPIES_WITH_MERGE: Final = COPIES + MERGE_MARGIN * STORE_COPIES
+"""The same, with the space that must stay free for the write's merge."""
 
 SLACK_PARTS: Final = 16
 """The last write may take one part in so many of the headroom. As much must come back before the next one is taken."""
@@ -90,6 +94,8 @@ class Plan(NamedTuple):
     """Below 1 on a small volume, where the store's files and levels are smaller by this factor."""
     capacity_bytes: int = 0
     """Of the store's disk, for the next plan."""
+    lows: Lows = Lows()
+    """Of the claims on the store's disk, for the next plan."""
 
     @property
     def full_by(self) -> str | None:
@@ -110,6 +116,8 @@ class _Headroom(NamedTuple):
     capacity_bytes: int = 0
     size_bytes: float = HEADROOM_BYTES_MAX
     kept_free_bytes: float = 0.0
+    claimed_bytes: float = 0.0
+    """The node's files, the writes that are not in files yet, and the space that must stay free."""
     until_full_bytes: float = inf
     until_used_up_bytes: float = inf
     until_merge_lacks_bytes: float = inf
@@ -130,10 +138,13 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
     until_quota_bytes = quota_bytes - usage.store.bytes if quota_bytes else inf
     store_may_grow_bytes = min(may_grow[disks.store], until_quota_bytes)
     must_withdraw = any(lacks_space(limits, disk, has_lacked=last.must_withdraw) for disk in disks.vital)
-    is_only_short_one = fullness != Fullness.ROOMY and _peers_have_more(limits, disks, usage, last)
+    lows = last.lows.after(usage.now, _at_rest(headroom, limits, disks, usage, last).claimed_bytes)
+    writable_bytes = _writable(headroom, fullness, usage)
+    if fullness != Fullness.ROOMY:
+        writable_bytes = max(writable_bytes, _writable_on_roomy_peers(headroom, lows, usage))
     return Plan(
         fullness=fullness,
-        writable_bytes=inf if is_only_short_one else _writable(headroom, fullness, usage),
+        writable_bytes=writable_bytes,
         quota_bytes=quota_bytes,
         is_over_quota=until_quota_bytes <= 0,
         store_may_grow_bytes=store_may_grow_bytes,
@@ -150,6 +161,7 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
         replay_bytes=0 if usage.has_replayed else last.replay_bytes,
         file_scale=last.file_scale,
         capacity_bytes=headroom.capacity_bytes,
+        lows=lows,
     )
 
 
@@ -178,6 +190,7 @@ def _headroom(limits: Limits, disk: Disk, disks: Disks, usage: Usage, last: Plan
         capacity_bytes=capacity_bytes,
         size_bytes=size_bytes,
         kept_free_bytes=full_at + store.unflushed_bytes,
+        claimed_bytes=capacity_bytes - unclaimed_bytes + full_at,
         until_full_bytes=unclaimed_bytes - full_at,
         until_used_up_bytes=unclaimed_bytes - used_up_at,
         until_merge_lacks_bytes=unclaimed_bytes - merge_bytes,
@@ -197,12 +210,22 @@ def _fullness(headroom: _Headroom, last: Fullness) -> Fullness:
     return Fullness.NEARLY_FULL if headroom.until_full_bytes < headroom.size_bytes else Fullness.ROOMY
 
 
-def _peers_have_more(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> bool:
-    """One short disk stops no cluster. Writes that are under way make no difference: they will reach the peers too."""
+def _at_rest(headroom: _Headroom, limits: Limits, disks: Disks, usage: Usage, last: Plan) -> _Headroom:
+    """The store's headroom without the writes that are under way. No report of a peer knows of those, however slow."""
+    if not usage.uncommitted_bytes:
+        return headroom
+    return _headroom(limits, disks.store, disks, usage._replace(uncommitted_bytes=0), last)
+
+
+def _writable_on_roomy_peers(headroom: _Headroom, lows: Lows, usage: Usage) -> float:
+    """One short disk stops no cluster. But reports are late: the peers may have grown since then, as this node has."""
     if usage.peers.count(Fullness.ROOMY) < usage.quorum:
-        return False
-    at_rest = _headroom(limits, disks.store, disks, usage._replace(uncommitted_bytes=0), last)
-    return _fullness(at_rest, last.fullness) != Fullness.ROOMY
+        return 0
+    grown_bytes = headroom.claimed_bytes - lows.lowest_bytes
+    was_full_before = headroom.until_full_bytes + grown_bytes <= 0
+    if was_full_before:
+        return inf  # this disk is unlike those of the peers, and says nothing about them
+    return (headroom.size_bytes - grown_bytes) / COPIES_WITH_MERGE
 
 
 def _writable(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
@@ -211,7 +234,7 @@ def _writable(headroom: _Headroom, own: Fullness, usage: Usage) -> float:
         return 0
     # Replicas grow equally, and the reports of the peers come too late for a burst. So this node's disk stands for all.
     until_full = headroom.until_full_bytes / COPIES + headroom.size_bytes / SLACK_PARTS
-    with_their_merge = headroom.until_merge_lacks_bytes / (COPIES + MERGE_MARGIN * STORE_COPIES)
+    with_their_merge = headroom.until_merge_lacks_bytes / COPIES_WITH_MERGE
     return min(until_full, with_their_merge)
 
 

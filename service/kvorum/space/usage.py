@@ -93,3 +93,5 @@ class Usage(NamedTuple):
     peers: tuple[Fullness, ...] = ()
     """Of the other voters that the node can reach."""
     quorum: int = 1
+    now: float = 0.0
+    """In monotonic seconds."""

@@ -56,7 +56,13 @@ BUGS: Final = (
         "burst trusts old reports",
         "A burst fills the leader, which then takes any write because its peers were roomy a moment ago.",
         "test_burst_between_two_looks_leaves_the_headroom",
-        edit("space.plan:_peers_have_more", ("usage._replace(uncommitted_bytes=0)", "usage")),
+        edit("space.plan:_writable_on_roomy_peers", ("headroom.claimed_bytes - lows.lowest_bytes", "0")),
+    ),
+    _bug_of_a_case(
+        "stream trusts old reports",
+        "The leader forgets that the peers have grown since their last reports.",
+        "test_stream_that_outruns_the_reports_of_the_peers_leaves_the_headroom",
+        edit("space.plan:plan", ("last.lows.after", "Lows().after")),
     ),
     _bug(
         "reserve is never opened",

@@ -18,21 +18,22 @@ MIB = 1 << 20
 KEYS_PER_MIB = MIB // VALUE_BYTES
 SHORT_HISTORY = Mvcc(retention_seconds=10)
 LONG_LOG = Wal(retain_bytes=1024 * MIB)
+SEED_OF_A_FAST_CLUSTER = 23
 
 
 @pytest.mark.extended(after=2)
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
-@pytest.mark.parametrize("seed", [2, 9, *range(20, 26)])
+@pytest.mark.parametrize("seed", [2, 9, *range(20, 26), 37, 62])
 def test_full_cluster_deletes_logs_in_and_takes_writes_again_without_an_operator(seed, algorithm):
     """A history of each seed."""
     world, _ = play_out(seed, (KIND,), algorithm=algorithm)
     assert world.faults[KIND] == ROUNDS
 
 
-def play(story, mebibytes, settings, **bounds):
+def play(story, mebibytes, settings, seed=3, **bounds):
     """With the default of `reserve_bytes`, so small a volume would never have room to spare."""
     settings = settings.model_copy(update={"database": Database(reserve_bytes=MIB)})
-    world = World(3, bounds=Bounds(volume=SmallVolume(mebibytes * MIB, settings), **bounds))
+    world = World(seed, bounds=Bounds(volume=SmallVolume(mebibytes * MIB, settings), **bounds))
     stage = Stage(world)
 
     async def whole():
@@ -68,6 +69,17 @@ def test_burst_between_two_looks_leaves_the_headroom():
         assert not all(taken)
 
     play(story, 32, Settings())
+
+
+def test_stream_that_outruns_the_reports_of_the_peers_leaves_the_headroom():
+    """The volumes fill between two regular looks, while the last reports still say that the peers have room."""
+
+    async def story(stage):
+        while any(await asyncio.gather(*(stage.add(through=stage.leader) for _ in range(4 * WRITERS)))):
+            pass
+        assert len(stage.stored) > 4 * KEYS_PER_MIB
+
+    play(story, 32, Settings(), seed=SEED_OF_A_FAST_CLUSTER)
 
 
 def test_archiver_that_stands_still_keeps_the_log_only_while_that_costs_no_write():

@@ -6,6 +6,7 @@ import pytest
 
 from kvorum.consensus.base.frames import Report, decode_report, encode_report
 from kvorum.core.ports import EngineFiles
+from kvorum.space.lows import PERIOD_S
 from kvorum.space.plan import Plan, plan
 from kvorum.space.usage import Disk, Disks, Fullness, Limits, Usage
 
@@ -117,6 +118,40 @@ def test_roomiest_quorum_decides(free, peers, expected):
 def test_burst_that_fills_the_leader_will_fill_its_roomy_peers_too():
     """Their reports are older than the burst."""
     assert planned(400, peers=(ROOMY, ROOMY), quorum=2, uncommitted_bytes=100 * MIB).writable_bytes == 0
+
+
+def writable_on_roomy_peers(*looks):
+    """Each look has its time, the free space and the store. The disk has 400; other files take the rest."""
+    made = FIRST
+    for now, free, store in looks:
+        made = planned(free, store, total=400, last=made, peers=(ROOMY, ROOMY), quorum=2, now=now)
+    return made.writable_bytes / MIB
+
+
+@pytest.mark.parametrize("first_at", [0.0, 0.3, 0.6])
+def test_stream_that_fills_the_leader_is_stopped_before_the_reports_arrive(first_at):
+    """Wherever in a period the stream begins."""
+    assert writable_on_roomy_peers((0, 250, 150), (first_at, 250, 150), (0.8, 150, 250), (1.0, 100, 300)) == 0
+
+
+def test_space_that_was_free_only_between_two_looks_counts():
+    """The peers have compacted too, and their reports date from that moment."""
+    assert writable_on_roomy_peers((0, 100, 300), (0.1, 250, 150), (0.2, 100, 300)) == 0
+
+
+def test_full_leader_takes_any_write_once_its_peers_had_time_to_report():
+    """The peers have larger disks."""
+    assert writable_on_roomy_peers((0, 250, 150), *((periods * PERIOD_S, 100, 300) for periods in (1, 2))) == inf
+
+
+def test_leader_that_other_files_fill_takes_any_write_at_once():
+    """Its own growth does not explain the lack."""
+    assert writable_on_roomy_peers((0, 250, 150), (0.25, 30, 150), (0.3, 10, 170)) == inf
+
+
+def test_leader_with_a_smaller_disk_fills_up_without_a_refusal():
+    """The peers had a whole headroom left, and only 12 of that are used since."""
+    assert writable_on_roomy_peers((0, 110, 290), (0.25, 98, 302)) == 16
 
 
 @pytest.mark.parametrize("fullness", Fullness)
