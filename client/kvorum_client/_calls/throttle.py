@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-import itertools
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -92,7 +91,7 @@ class Throttle:
         self._held: list[_Held] = []
         """A heap."""
         self._aside: list[_Held] = []
-        self._numbers = itertools.count()
+        self._last_number = 0
         self._refused_at = self._cut_at = self._grown_at = self._flood_until = -math.inf
         self._rests = self._open_max = self._grown_to = self._rises = 0
         self._writers, self._shed_at = Writers(), -math.inf
@@ -190,7 +189,8 @@ class Throttle:
 
     def _held_for(self, deadline: Deadline, turn: asyncio.Future[bool], *, overtakes: bool) -> _Held:
         place = (0, -deadline.begun) if overtakes else (1, deadline.begun)
-        return _Held((*place, next(self._numbers)), deadline, turn)
+        self._last_number += 1
+        return _Held((*place, self._last_number), deadline, turn)
 
     async def _turn(self, deadline: Deadline, refusal: OverloadedError, *, overtakes: bool) -> None:
         """Return once the write counts as under way."""
