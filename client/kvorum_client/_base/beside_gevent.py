@@ -12,6 +12,7 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from kvorum_client._base.interrupts import SIGNAL_S
 from kvorum_client._base.lookup import in_own_thread
 from kvorum_idl._clock import monotonic
 
@@ -58,7 +59,9 @@ class RealLoop(asyncio.SelectorEventLoop):
 
 def wait_for(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the loop of another thread; only the greenlet that called waits."""
-    ended, told = import_module("gevent").get_hub().loop.async_(), import_module("gevent.event").Event()
+    gevent = import_module("gevent")
+    hub = gevent.get_hub()
+    ended, told = hub.loop.async_(), import_module("gevent.event").Event()
     ended.start(told.set)  # before anybody can send to it, or it would miss that
     tasks: list[asyncio.Task[T]] = []
 
@@ -72,7 +75,10 @@ def wait_for(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T
 
     loop.call_soon_threadsafe(begin)
     try:
-        told.wait()
+        with hub.loop.timer(SIGNAL_S, SIGNAL_S) as waker:  # a timeout of the wait could outlive a handler's exception
+            if gevent.getcurrent() is hub.parent:
+                waker.start(lambda: None)
+            told.wait()
     except BaseException:
         loop.call_soon_threadsafe(give_up)
         raise  # and leave `ended` open: the task still sends to it

@@ -9,16 +9,25 @@ from __future__ import annotations
 
 import _thread
 import sys
-from typing import TYPE_CHECKING, Generic, TypeVar
+import threading
+from typing import TYPE_CHECKING, Final, Generic, TypeVar
 
 from kvorum_idl.interrupts import is_interrupt, pass_on
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-__all__ = ["Outcome", "is_interrupt", "pass_on", "sheltered"]
+__all__ = ["SIGNAL_S", "Outcome", "is_interrupt", "pass_on", "sheltered"]
 
 T = TypeVar("T")
+
+SIGNAL_S: Final = 1.0
+"""
+How often a waiting main thread wakes, so that Python can run a signal's handler.
+
+The kernel may give a signal to any thread. Python then only notes the signal, and does not wake the main thread.
+"""
+_NO_TIMEOUT: Final = -1
 
 
 class Outcome(Generic[T]):
@@ -45,7 +54,9 @@ class Outcome(Generic[T]):
 
     def wait(self) -> T:
         """Return or raise it, once."""
-        self._open.acquire()
+        timeout_s = SIGNAL_S if _thread.get_ident() == threading.main_thread().ident else _NO_TIMEOUT
+        while not self._open.acquire(timeout=timeout_s):
+            pass
         if self._error:
             raise self._error.pop()  # not kept: its traceback leads back here
         return self._result.pop()
