@@ -9,7 +9,7 @@ import pytest
 from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.support.damage import fill, flip, flip_value, is_damaged, key_of, next_scan, scan_of, value_of
-from tests.support.harness import kvorum, write
+from tests.support.harness import kvorum, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
@@ -91,7 +91,8 @@ async def test_scan_gives_way_while_space_is_short(make_cluster):
     node.program = [sys.executable, "-c", f"{cramped}; kvorum.cli.main()"]
     await cluster.serve()
 
-    await eventually(lambda: scan_of(node)["incomplete"] >= 2, "two scans were left out")
+    await says(node, "disk space is short")
+    incomplete = scan_of(node)["incomplete"]  # counts also the scans that were due while the node started
+    await eventually(lambda: scan_of(node)["incomplete"] > incomplete, "another scan was left out")
 
     assert scan_of(node)["last_complete"] is None
-    assert "disk space is short" in node.text
