@@ -215,6 +215,7 @@ class Rebuilder:
         await self._until(lambda: standing.leader is not None)
         answers = {peer: await self.ask(peer, begin=False) for peer in sorted(consensus.contacts.greetings)}
         _refuse(rules.flaw_of_turn([each for each in answers.values() if isinstance(each, Report)], standing.node_id))
+        await self._until(lambda: standing.leader is not None)  # a damaged leader may have handed over meanwhile
         candidates = standing.members.voters if standing.is_leader else (standing.leader,)
         flaws = {peer: self._flaw_of(answer) for peer, answer in answers.items() if peer in candidates}
         for peer, flaw in flaws.items():

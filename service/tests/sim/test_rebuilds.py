@@ -18,6 +18,7 @@ from kvorum_sim.world import World
 from tests.support.worlds import held, settled, written
 
 LONG_S = 30
+MOMENT_S = 0.0001
 SWITCHED = (Step.COMMITTED, Step.SETTLE)
 
 both_algorithms = pytest.mark.parametrize("algorithm", ["raft", "paxos"])
@@ -313,6 +314,30 @@ def test_leader_hands_over_first(algorithm):
         await stage.begin()
         await stage.ends(Phase.DONE)
         assert not stage.node.consensus.standing.is_leader
+        await stage.agrees()
+
+    play(story, algorithm=algorithm)
+
+
+@both_algorithms
+def test_rebuild_waits_for_an_election_that_begins_while_the_peers_answer(algorithm):
+    """A leader that finds damage hands over by itself."""
+
+    async def story(stage):
+        stage.node, last_peer = stage.leader, max(stage.node.node_id, stage.other.node_id)
+        ask, standing = stage.node.rebuilder.ask, stage.node.consensus.standing
+
+        async def answer_during_the_election(node_id, *, begin):
+            answer = await ask(node_id, begin=begin)
+            if node_id == last_peer:
+                corrupt(stage.node)
+                while standing.leader is not None:
+                    await asyncio.sleep(MOMENT_S)
+            return answer
+
+        stage.node.rebuilder.ask = answer_during_the_election
+        await stage.begin()
+        await stage.ends(Phase.DONE)
         await stage.agrees()
 
     play(story, algorithm=algorithm)
