@@ -53,10 +53,18 @@ class Outcome(Generic[T]):
         self._open.release()
 
     def wait(self) -> T:
-        """Return or raise it, once."""
+        """Return or raise it, once. It sets no timeout, which under gevent could outlive a handler's exception."""
+        self._open.acquire()
+        return self._take()
+
+    def wait_long(self) -> T:
+        """Like `wait`, for work that may never end: the main thread wakes every `SIGNAL_S`. Not for greenlets."""
         timeout_s = SIGNAL_S if _thread.get_ident() == threading.main_thread().ident else _NO_TIMEOUT
         while not self._open.acquire(timeout=timeout_s):
             pass
+        return self._take()
+
+    def _take(self) -> T:
         if self._error:
             raise self._error.pop()  # not kept: its traceback leads back here
         return self._result.pop()

@@ -45,6 +45,29 @@ def signal_when_ready(record):
 logging.getLogger("kvorum").addFilter(signal_when_ready)
 """
 
+INTERRUPTED_CONNECT = """
+import time
+
+import gevent
+import kvorum
+from kvorum_client._base.interrupts import SIGNAL_S
+
+start = gevent.Timeout.start
+
+
+def start_and_be_interrupted(timeout):
+    start(timeout)
+    if timeout.pending:
+        raise KeyboardInterrupt
+
+
+gevent.Timeout.start = start_and_be_interrupted
+try:
+    kvorum.connect("kvorum://127.0.0.1:1/never-called")
+except KeyboardInterrupt:
+    time.sleep(2 * SIGNAL_S)
+"""
+
 
 def ended(*arguments, **options):
     """The exit code and the errors of a Python."""
@@ -69,3 +92,8 @@ def test_worker_stops(tmp_path):
     code, log = ended("-m", "kvorum", "worker", "shop:app", cwd=tmp_path)
     assert code == 0, log
     assert "the worker ends because of SIGTERM" in log
+
+
+def test_interrupted_connect_leaves_no_timeout_of_gevent():
+    """A handler may raise right after a timeout has started. That timeout would then hit the program's own code."""
+    assert ended("-c", PATCH + INTERRUPTED_CONNECT) == (0, "")

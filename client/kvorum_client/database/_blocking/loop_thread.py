@@ -146,7 +146,7 @@ class LoopThread:
         errand = _Errand(work)
         try:
             self.loop.call_soon_threadsafe(errand.begin)
-            return errand.wait()
+            return errand.wait_long()
         except BaseException:
             errand.give_up(self.loop)
             raise
