@@ -217,7 +217,7 @@ def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(d
     alarm = TimeoutError()
 
     def handler(frame):
-        if frame.f_code.co_name == "wait" and frame.f_back.f_back.f_code.co_name == "on_loop":
+        if frame.f_code.co_name == "wait_long" and frame.f_back.f_back.f_code.co_name == "on_loop":
             turn = frame.f_back.f_back.f_back.f_locals["self"]._take.__self__
             while turn._obstacle != turn._kind.taken:
                 db.ping()
