@@ -38,7 +38,7 @@ def options(pod):
     command, arguments = typer.main.get_command(app), list(pod["spec"]["containers"][0]["args"])
     while hasattr(command, "commands"):
         command = command.commands[arguments.pop(0)]
-    return command.make_context(command.name, arguments).params
+    return command.make_context(command.name, arguments, **app.info.context_settings).params
 
 
 def mounted(pod):

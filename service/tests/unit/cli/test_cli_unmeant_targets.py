@@ -17,7 +17,7 @@ def parse(line):
     parser, words = get_command(app), shlex.split(line)
     while hasattr(parser, "commands"):
         parser = parser.commands[words.pop(0)]
-    parser.make_context(parser.name, words)
+    parser.make_context(parser.name, words, **app.info.context_settings)  # the parser keeps its first names of --help
 
 
 @pytest.mark.slow

@@ -30,9 +30,8 @@ def load(tmp_path):
 @pytest.fixture(scope="module")
 def parse():
     commands = typer.main.get_command(app)
-    return lambda name, *words: (
-        commands.resolve_command(typer.Context(commands), [name])[1].make_context(name, [*words]).params
-    )
+    root = typer.Context(commands, **commands.context_settings)
+    return lambda name, *words: commands.resolve_command(root, [name])[1].make_context(name, [*words], root).params
 
 
 @pytest.mark.parametrize(("text", "size"), SIZES.items())
