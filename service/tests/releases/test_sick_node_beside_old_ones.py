@@ -24,7 +24,7 @@ os.fdatasync = slow
 """
 
 PROGRAM = """
-import os, pathlib, sys, kvorum
+import os, pathlib, sys, time, kvorum
 
 with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
     count = 0
@@ -32,6 +32,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
     while not os.path.exists(sys.argv[3]):
         db.increment("count")
         count += 1
+        time.sleep(0.01)  # on a fast machine the slow node would fall 1,000 entries behind, and so not be ready
     print(db.increment("count") == count + 1, lock.lost)
 """
 
