@@ -28,6 +28,7 @@ def test_sessions_are_hidden_and_the_cache_is_legible(ops, root):
     site.set(("django-sessions", "", "value", COOKIE), head + b"signed")
 
     ops.browse("site", "django-sessions", "''", "value")
+    expect(ops.rows).to_contain_text(["sessions are hidden"])  # the page before also has one row
     expect(ops.rows).to_have_count(1)
     site.set(("django-sessions", "", "value", "z" + COOKIE[1:]), head + b"signed")
     expect(ops.main.locator(".feed")).to_contain_text("sessions are hidden")
