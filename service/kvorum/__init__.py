@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvorum_client.recipes import *  # noqa: F403
     from kvorum_client.tasks import *  # noqa: F403
 
-__version__ = "0.12.0"
+__version__ = "0.13.0"
 _FUNCTIONS = ("connect", "connect_async", "current_job", "report_progress", "transactional")
 
 # An embedded node needs this module, which cannot be imported any more once the main thread has ended.
