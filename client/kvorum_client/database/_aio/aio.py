@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
     from kvorum_client._transactions.transaction import Transaction as ClientTransaction
     from kvorum_client.database._aio.codecs import Codec
-    from kvorum_client.database._aio.given import Pairs, Seconds
+    from kvorum_client.database._aio.given import Bound, Pairs, Seconds
     from kvorum_client.database._aio.url import Address
     from kvorum_client.observer import Observer
 
@@ -374,8 +374,8 @@ class AsyncDatabase:
         """Count the keys that `items` selects, in one snapshot. A node scans them."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
-    async def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Atomically delete all keys that `items` selects, however many."""
+    async def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
+        """Atomically delete all keys that `items` selects, however many. Refuses a bound that is None or empty."""
 
         async def cleared(tr: AsyncTransaction) -> None:
             tr.clear(start, begin=begin, end=end, prefix=prefix)

@@ -21,7 +21,7 @@ from kvorum_client.database._aio.codecs import (
     is_number,
     must_count,
 )
-from kvorum_client.database._aio.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
+from kvorum_client.database._aio.given import bounds_to_clear, keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database._aio.pending import to_await, writes_if_awaited
 from kvorum_client.database._aio.swap import Swap, make_counter
 from kvorum_client.errors import InvalidRequestError
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.transaction import SnapshotReads
     from kvorum_client._transactions.transaction import Transaction as ClientTransaction
     from kvorum_client.database._aio.codecs import Codec
-    from kvorum_client.database._aio.given import HasId, Pairs, Seconds
+    from kvorum_client.database._aio.given import Bound, HasId, Pairs, Seconds
     from kvorum_client.subspace import Key, Subspace
 
 _Counted: TypeAlias = "dict[bytes, tuple[Codec, Key]]"
@@ -263,9 +263,9 @@ class AsyncTransaction(AsyncReadTransaction):
         for (codec, key), value in zip(counted.values(), found, strict=True):
             _check_number(codec, key, value)
 
-    def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` selects at the commit."""
-        self.client.clear_range(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+    def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
+        """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
+        self.client.clear_range(*self.space.range(start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)))
 
     def cancel(self) -> None:
         """Cancel the transaction: none of its writes is committed."""

@@ -13,11 +13,15 @@ from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tuples import Versionstamp, pack
 
 if TYPE_CHECKING:
+    from types import EllipsisType
+
     from kvorum_client.subspace import Key, Subspace
 
 Seconds: TypeAlias = float | timedelta
 Pairs: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 """A dict, or keys with their values."""
+Bound: TypeAlias = "Key | EllipsisType"
+"""A bound of ``clear``. The default is ``...``, which an unset variable cannot be taken for."""
 
 KEY_TTL: Final = (0.1, 3660 * 86_400, "0.1 s to ten years")
 LEASE_TTL: Final = (1, 366 * 86_400, "a second to a year")
@@ -109,6 +113,21 @@ def pairs_of(pairs: Pairs) -> list[tuple[Key, Any]]:
         msg = "give a dict, or a list of (key, value)"
         raise TypeError(msg)
     return found
+
+
+def bounds_to_clear(**bounds: Bound) -> dict[str, Key]:
+    """The bounds that ``clear`` was given. One that is None or empty would not limit what is deleted."""
+    given = {name: bound for name, bound in bounds.items() if bound is not ...}
+    for name, bound in given.items():
+        parts = [*bound] if isinstance(bound, tuple | list) else [bound]
+        limiting = parts[-1:] if name == "prefix" else parts
+        if bound is None or all(isinstance(part, str | bytes) and not part for part in limiting):
+            msg = (
+                f"clear got {name}={bound!r}: is a variable not set? If you mean no such limit, leave {name} out: "
+                'clear("user") deletes all keys below "user", and clear() deletes all keys'
+            )
+            raise (TypeError if bound is None else ValueError)(msg)
+    return given
 
 
 def to_be_stamped(space: Subspace, start: Key) -> bytes:

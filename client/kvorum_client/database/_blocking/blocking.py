@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.attempts import Attempts
     from kvorum_client.database._aio.changes import AsyncChanges, Change
     from kvorum_client.database._aio.codecs import Codec
-    from kvorum_client.database._aio.given import Pairs, Seconds
+    from kvorum_client.database._aio.given import Bound, Pairs, Seconds
     from kvorum_client.database._blocking.loop_thread import LoopThread
     from kvorum_client.observer import Observer
     from kvorum_client.subspace import Key
@@ -319,8 +319,8 @@ class Database:
         """Count the keys that `items` selects, in one snapshot. A node scans them."""
         return self._run(self.db.count(start, begin=begin, end=end, prefix=prefix))
 
-    def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Atomically delete all keys that `items` selects, however many."""
+    def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
+        """Atomically delete all keys that `items` selects, however many. Refuses a bound that is None or empty."""
         self._run(self.db.clear(start, begin=begin, end=end, prefix=prefix))
 
     def watch(

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, AsyncTransaction
     from kvorum_client.database._aio.codecs import Codec
-    from kvorum_client.database._aio.given import HasId, Pairs, Seconds
+    from kvorum_client.database._aio.given import Bound, HasId, Pairs, Seconds
     from kvorum_client.database._blocking.loop_thread import LoopThread
     from kvorum_client.subspace import Key
 
@@ -185,8 +185,8 @@ class Transaction(ReadTransaction):
         """
         self.transaction.add(key, amount)
 
-    def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` selects at the commit."""
+    def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
+        """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
         self.transaction.clear(start, begin=begin, end=end, prefix=prefix)
 
     def cancel(self) -> None:

@@ -52,3 +52,42 @@ def test_json_names_cbor_as_a_cause():
         db.with_codec("cbor").set("user", {"name": "Ana"})
         with pytest.raises(ValueError, match="values=cbor"):
             db.get("user")
+
+
+UNSET_BOUNDS = [
+    *({name: unset} for name in ("prefix", "begin", "end") for unset in (None, "", b"", (), ("",))),
+    {"prefix": ("user", "")},
+    {"begin": "a", "end": None},
+]
+
+
+@pytest.mark.parametrize("bounds", UNSET_BOUNDS, ids=str)
+async def test_clear_refuses_a_bound_that_is_not_set(bounds):
+    """Such a bound would select every key. Both faces refuse it, also in a transaction."""
+
+    async def clears(tr):
+        tr.clear(**bounds)
+
+    def refused():
+        return pytest.raises((TypeError, ValueError), match=r"is a variable not set\? .* leave \w+ out")
+
+    pairs = {b"raw": 1, "order:1": 2, ("user", "ana"): 3}
+    async with kvorum.connect_async("memory:") as db:
+        await db.set_many(pairs)
+        with refused():
+            await db.clear(**bounds)
+        with refused():
+            await db.run(clears)
+        assert await db.count() == len(pairs)
+    with kvorum.connect("memory:") as db:
+        db.set_many(pairs)
+        with refused():
+            db.clear(**bounds)
+        with refused():
+            db.run(lambda tr: tr.clear(**bounds))
+        assert db.count() == len(pairs)
+        db.clear(begin=("user", ""), end=("user", "b"))
+        db.clear(prefix="order:")
+        assert [*db.keys()] == [b"raw"]
+        db.clear()
+        assert db.count() == 0
