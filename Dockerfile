@@ -60,7 +60,8 @@ WORKDIR /var/lib/kvorum
 EXPOSE 9090 7090 8090
 
 # There is no HEALTHCHECK: use /livez and /readyz on the HTTP port, as the chart does. Without a configuration file this
-# starts a single node with its data in /var/lib/kvorum. It logs to standard error only.
+# starts a single node with its data in /var/lib/kvorum. It logs to standard error only. It listens on loopback: for
+# other containers and published ports, run `serve --listen '*' --log-dir -`.
 ENTRYPOINT ["kvorum"]
 CMD ["serve", "--log-dir", "-"]
 

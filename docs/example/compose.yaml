@@ -18,6 +18,7 @@ x-site: &site
 services:
   kvorum:
     build: *kvorum-source
+    command: [serve, --listen, "*", --log-dir, "-"]
     volumes: ["kvorum:/var/lib/kvorum"]
     healthcheck:
       test: [CMD, kvorum, status]

@@ -68,9 +68,8 @@ def pod_ids(release: Release) -> dict[str, str]:
 
 
 def tls_step(statefulset: dict) -> str | None:
-    found = re.search(
-        r'peers = "(\w+)"', statefulset["spec"]["template"]["metadata"]["annotations"]["kvorum.io/config"]
-    )
+    config = statefulset["spec"]["template"]["metadata"]["annotations"]["kvorum.io/config"]
+    found = re.search(r'cert_file = .*peers = "(\w+)"', config, re.DOTALL)
     return found and found[1]
 
 

@@ -69,7 +69,8 @@ def size(quantity: str) -> float:
 def tls_refusal(wanted: Any, live: Any) -> str | None:
     """Pods understand each other only if their steps are neighbours."""
     text = live["spec"]["template"]["metadata"].get("annotations", {}).get("kvorum.io/config", "")
-    running = found[1] if (found := re.search(r'^peers = "([a-z]+)"', text, re.MULTILINE)) else "none"
+    found = re.search(r'^peers = "([a-z]+)"', text, re.MULTILINE)
+    running = found[1] if found and "\ncert_file = " in text else "none"
     if abs(STEPS.index(running) - STEPS.index(wanted["tlsStep"])) > 1:
         return wanted["messages"]["tls"].replace("RUNNING", running)
     return None

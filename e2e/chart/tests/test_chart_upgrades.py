@@ -84,7 +84,8 @@ class Running:
     """A StatefulSet and its pods. Each letter of ``states`` is a pod: Ready, Down, Missing, Terminating, Outdated."""
 
     def __init__(self, states: str = "RRR", *, step: str = "require", template: str = "earlier") -> None:
-        config = "" if step == "none" else f'[tls]\npeers = "{step}"\n'
+        tls = 'peers = "accept"' if step == "none" else f'cert_file = "tls.crt"\npeers = "{step}"'
+        config = f"[tls]\n{tls}\n"
         annotations = {"kvorum.io/pod-template": template, "kvorum.io/replica-count": "3"}
         self.statefulset = {
             "metadata": {"name": "kvorum", "generation": 7, "resourceVersion": "1", "annotations": annotations},

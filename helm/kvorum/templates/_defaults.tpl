@@ -56,7 +56,8 @@ as one value, so that a limit can be set to null.
 {{- end -}}
 {{- with $pod -}}
 {{- $text := dig "metadata" "annotations" "kvorum.io/config" "" . -}}
-{{- regexFind "(?m)^peers = \"[a-z]+\"" $text | replace "peers = " "" | trimAll "\"" | default "none" -}}
+{{- $step := regexFind "(?m)^peers = \"[a-z]+\"" $text | replace "peers = " "" | trimAll "\"" | default "none" -}}
+{{- ternary $step "none" (regexMatch "(?m)^cert_file = " $text) -}}
 {{- end -}}
 {{- end -}}
 

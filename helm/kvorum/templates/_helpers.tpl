@@ -197,6 +197,8 @@ template:
   "ca_file" "/etc/kvorum-tls/ca.crt"
   "peers" .Values.tls.peers
   "required" .Values.tls.required) -}}
+{{- else if not (dig "tls" "ca_file" "" .Values.config) -}}
+{{- $_ := set $sections "tls" (dict "peers" "accept") -}}
 {{- end -}}
 {{- with include "kvorum.cache.maxBytes" . -}}
 {{- $_ := set $sections "cache" (dict "max_bytes" (int64 .)) -}}

@@ -65,6 +65,21 @@ Repair first. If a pod runs, its node may be damaged or waiting: {{ $describe }}
 {{- mulf $number (get $units (trimPrefix $number $text)) | int64 -}}
 {{- end -}}
 
+{{/* A node does not start with an unknown setting, so the rollout would stop a pod and then hang. */}}
+{{- define "kvorum.preflight.config" -}}
+{{- $known := .Files.Get "files/settings.yaml" | fromYaml -}}
+{{- range $section, $keys := .Values.config -}}
+{{- if not (hasKey $known $section) -}}
+{{- fail (printf "config.%s is no section of the settings. Nothing was changed. Remove it (%sconfig.%s=null), or write one of %s" $section (include "kvorum.set" $) $section (keys $known | sortAlpha | join ", ")) -}}
+{{- end -}}
+{{- range $key, $_ := $keys -}}
+{{- if not (has $key (get $known $section)) -}}
+{{- fail (printf "config.%s.%s is no setting. Nothing was changed. Remove it (%sconfig.%s.%s=null), or write one of %s" $section $key (include "kvorum.set" $) $section $key (get $known $section | join ", ")) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+
 {{/* Pods understand each other only if their steps are neighbours; otherwise the rollout would hang. */}}
 {{- define "kvorum.preflight.tls" -}}
 {{- with $running := include "kvorum.runningTlsStep" . -}}

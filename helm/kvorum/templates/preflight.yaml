@@ -1,4 +1,5 @@
 {{- include "kvorum.defaults" . }}
+{{- include "kvorum.preflight.config" . }}
 {{- include "kvorum.preflight.tls" . }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) }}
 {{- include "kvorum.preflight.storage" (list $ .) }}

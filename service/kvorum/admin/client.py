@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import socket
 import sys
 from contextlib import suppress
@@ -12,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.config.endpoints import local_socket
 from kvorum.observe.long_answers import LINES
+from kvorum.observe.socket_users import is_trusted, user_behind
 from kvorum_client import KvorumError, Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
@@ -45,15 +47,18 @@ class NodeConnection(HTTPConnection):
     is_loopback = False
     """Whether it was made to a loopback address. Behind that may be a node, or a tunnel to one."""
 
+    may_use_socket = True
+    """False once a token is to be sent: any user of the machine can listen on a free name of such a socket."""
+
     def __init__(self, http: str, timeout_s: float, tls: Tls | None) -> None:
         super().__init__(*split_endpoint(http), timeout=timeout_s)
         self.files = tls
 
     def connect(self) -> None:
         """
-        Connect; if the port is that of a node on this machine, go on through its Unix socket.
+        Connect; if the port is that of a node on this machine that trusts this user, go on through its Unix socket.
 
-        That proves to the node where the command runs, and nothing is sent that another listener could pass on.
+        That proves to the node who runs the command, and nothing is sent that another listener could pass on.
         """
         context = None if self.files is None else self.files.context()
         place = self.host, self.port
@@ -66,7 +71,7 @@ class NodeConnection(HTTPConnection):
             self.sock = socket.create_connection((address, self.port), self.timeout)
         peer = _addresses[place] = self.sock.getpeername()[0]
         self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
-        if sys.platform == "linux" and (self.is_loopback or peer == self.sock.getsockname()[0]):
+        if sys.platform == "linux" and self.may_use_socket and (self.is_loopback or peer == self.sock.getsockname()[0]):
             self._use_socket(peer)
         if context is not None:
             self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
@@ -80,7 +85,8 @@ class NodeConnection(HTTPConnection):
         if local is None and (other := _dial(local_socket(self.port, "127.0.0.1"), self.timeout)) is not None:
             other.close()  # that node does not listen at the address that has answered
         elif local := local or _dial(local_socket(self.port), self.timeout):
-            self.sock, local = local, self.sock
+            if is_trusted(os.geteuid(), user_behind(local)):
+                self.sock, local = local, self.sock
             local.close()
 
 
@@ -205,7 +211,7 @@ class AdminClient:
             if problem.code != "UNAUTHENTICATED" or not connection.is_loopback or not (token := self._authorization()):
                 raise
         # The connection has ended with the refusal, and opens again by itself.
-        connection.timeout = self._timeout_s
+        connection.timeout, connection.may_use_socket = self._timeout_s, False
         return self._ask(http, connection, method, path, body, token)
 
     def _ask(

@@ -28,7 +28,6 @@ def open_directory(settings: Settings) -> DataDirectory:
     Raises:
         StartupError: It cannot be used; the text says what to do.
     """
-    refuse_second_directory(settings)
     directory = DataDirectory.open(settings.data_directory)
     if not directory.removed:
         return directory
@@ -49,18 +48,3 @@ def removed(path: Path) -> StartupError:
         "the node join anew, remove the directory and start it; if kvorum member list does not show the node any more, "
         "add it first (kvorum member add)"
     )
-
-
-def refuse_second_directory(settings: Settings) -> None:
-    """Refuse to start as a new node 0 beside the data of the node that ``instance_id`` names."""
-    number = settings.deployment.instance_id
-    if settings.multi_node or not number:
-        return
-    own = settings.data_directory.with_name(f"node_{number}")
-    if DataDirectory.is_at(own) and not DataDirectory.is_at(settings.data_directory):
-        msg = (
-            f"this is node {number} (instance_id), and its data is in {own}, but it was started without a list of the "
-            "nodes, as a new node 0. Name the nodes of its cluster in [deployment] replica_endpoints; or, to begin a "
-            "new node here, remove instance_id"
-        )
-        raise StartupError(msg)

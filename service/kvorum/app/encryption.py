@@ -44,7 +44,7 @@ class Encryption:
         self.http = Handshakes(credentials, HTTP_OPENINGS_MAX)
         self.peers = Handshakes(credentials, GREETING_CONNECTIONS_MAX)
         if links is not None:
-            links.encryption = PeerEncryption(self.peers, settings.tls.peers, settings.own_peer_host)
+            links.encryption = PeerEncryption(self.peers, settings.tls.peer_step, settings.own_peer_host)
         self._required = settings.tls.required
         self._timer: asyncio.TimerHandle | None = None
 
@@ -131,4 +131,4 @@ def credentials_of(settings: Settings) -> Credentials | None:
     if not settings.multi_node:
         return Credentials(files)
     host = settings.own_peer_host.rstrip(".")  # peers check the name without its final dot
-    return Credentials(files, host, for_peers=tls.peers != ACCEPT)
+    return Credentials(files, host, for_peers=tls.peer_step != ACCEPT)

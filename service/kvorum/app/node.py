@@ -29,6 +29,7 @@ from kvorum.app.files import NodeFiles
 from kvorum.app.room_settings import consensus_settings, first_configuration, routing_settings, thrift_settings
 from kvorum.app.rooms import Rooms, connect_rooms
 from kvorum.cluster.birth import Listed
+from kvorum.config.exposure import UNPROVEN_PEERS, takes_unproven_peers
 from kvorum.consensus.base import frames
 from kvorum.consensus.base.settings import Dependencies
 from kvorum.consensus.loop.scheduler import Scheduler
@@ -400,7 +401,10 @@ class Node:
         from kvorum.app.administration.access import AccessAdministration  # noqa: PLC0415 - an embedded node must not pay for them
         from kvorum.app.administration.declared_access import DeclaredAccess  # noqa: PLC0415
 
-        access = AccessAdministration(self.server.edge, self.executor, self.consensus, self.routing)
+        may_close = not takes_unproven_peers(self.settings)
+        access = AccessAdministration(
+            self.server.edge, self.executor, self.consensus, self.routing, may_close=may_close
+        )
         self.declared = DeclaredAccess(self.settings, access, lambda: self.consensus.standing.may_serve)
         self._followers.append(self.declared)
         return access
@@ -504,11 +508,14 @@ class Node:
         self._flushing.add_done_callback(finished)
 
     def _tick(self) -> None:
-        """Drive the parts that have no timer of their own. End the process if its directory is gone."""
+        """Drive the parts that have no timer of their own. End the process if it must not go on."""
         try:
             self.files.check()
         except StorageFailedError as error:
             self._fail(error)
+            return
+        if self.executor.access.closed and takes_unproven_peers(self.settings):
+            self._fail(StartupError(UNPROVEN_PEERS))
             return
         self.consensus.look_at_space()
         self._look_for_failed_compaction()

@@ -11,6 +11,7 @@ import typer
 from kvorum.cli.declare import command
 from kvorum.cli.output import fail
 from kvorum.config._member_list import effective_endpoint
+from kvorum.config.exposure import check_exposure
 from kvorum.config.load import Flags, load_settings
 from kvorum.core.errors import StartupError
 
@@ -32,7 +33,7 @@ Listen = Annotated[
     typer.Option(
         "--listen",
         metavar="HOST",
-        help="Open all ports on this address only, such as localhost. May be repeated. Default: every interface.",
+        help="Open all ports on this address, or with '*' on every interface. May be repeated. Default: localhost.",
     ),
 ]
 
@@ -71,8 +72,8 @@ def serve(
     """
     Run one node until SIGTERM.
 
-    Without a configuration file, the node runs alone on port 9090 and keeps its data below the current directory. The
-    port for peers is the client port minus 2000.
+    Without a configuration file, the node runs alone on localhost:9090 and keeps its data below the current directory.
+    The port for peers is the client port minus 2000.
     """
     from kvorum.app.run import run
     from kvorum.console import on_node
@@ -89,6 +90,7 @@ def serve(
     )
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
+        check_exposure(settings)
     except StartupError as problem:
         fail(str(problem))
     return run(settings, warnings, on_node)
@@ -100,6 +102,7 @@ def check_config(
     node_id: Annotated[
         int | None, typer.Option("--node-id", "-n", help="The node's index in replica_endpoints.", min=0)
     ] = None,
+    listen: Listen = None,
 ) -> None:
     """
     Check whether a node could start with this file and environment. Nothing is started or written.
@@ -108,8 +111,10 @@ def check_config(
     """
     from kvorum.app.offline.packages import check_packages
 
+    flags = Flags(node_id=node_id, listen=tuple(listen or ()))
     try:
-        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))
+        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
+        check_exposure(settings)
         warnings = [*warnings, *check_packages(settings)]
         if settings.pod is None:  # whatever checks the file of a pod need not have its volume
             from kvorum.app.offline.precheck import check_certificates, check_declared, check_directory, check_listen

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import same_endpoint
+from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
     from kvorum.config.settings import Settings
@@ -26,16 +27,17 @@ def effective_endpoint(settings: Settings) -> str:
     return settings.advertise_endpoint if same_endpoint(settings.advertise_endpoint, listed) else listed
 
 
-def warn_of_advertised_endpoint(settings: Settings, warnings: list[str]) -> None:
-    """Add a warning if clients don't get ``[deployment] advertise_endpoint``."""
+def check_advertised_endpoint(settings: Settings) -> None:
+    """Raise StartupError if clients would not get ``[deployment] advertise_endpoint``."""
     wanted, effective = settings.advertise_endpoint, effective_endpoint(settings)
     if wanted == effective:
         return
-    ignored = f'[deployment] advertise_endpoint = "{wanted}" is ignored: clients get {effective}'
+    msg = f'[deployment] advertise_endpoint = "{wanted}" has no effect: clients get {effective}'
     if settings.pod is not None:
-        warnings.append(f"{ignored}, the name of this pod")
+        msg += ", the name of this pod. Remove it"
     else:
-        warnings.append(
-            f"{ignored} from replica_endpoints. List the addresses for clients there, and the addresses for peers in "
+        msg += (
+            " from replica_endpoints. Remove it. List the addresses for clients there, and the addresses for peers in "
             "[consensus] endpoints: docs/operations/configure.md#separate-addresses-for-clients-and-peers"
         )
+    raise StartupError(msg)

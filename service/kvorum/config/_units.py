@@ -1,8 +1,4 @@
-"""
-Settings in bytes, seconds or milliseconds also take a text with a unit: ``"64Mi"``, ``"1.5s"``.
-
-Settings in ``_mb`` don't. Nodes already run with such texts and ignore them, so their pods may lack that memory.
-"""
+"""Settings in bytes, seconds or milliseconds also take a text with a unit: ``"64Mi"``, ``"1.5s"``."""
 
 from __future__ import annotations
 

@@ -12,10 +12,6 @@ LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 _HOST = re.compile(rb"[\w.:%-]{1,254}")
 
 
-class HostError(ValueError):
-    """An endpoint has the right form, but nobody can reach such a host."""
-
-
 def split_endpoint(text: str) -> tuple[str, int]:
     """
     Cut ``host:port`` or ``[address]:port`` into its two parts.
@@ -37,7 +33,7 @@ def split_endpoint(text: str) -> tuple[str, int]:
         raise ValueError(msg)
     if not _is_host(host):
         msg = "its host is neither a name nor an address"
-        raise HostError(msg)
+        raise ValueError(msg)
     return host, int(port)
 
 
@@ -52,7 +48,7 @@ def listen_host(text: str) -> str:
     if ":" in host or not host.strip("0123456789."):  # the system would take 0 for every interface
         ipaddress.ip_address(host)
     elif host != "*" and not _is_host(host):
-        raise HostError(host)
+        raise ValueError(host)
     return host
 
 

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 EVERYWHERE: Final = ("*",)
+LOCALHOST: Final = ("localhost",)
 WILDCARDS: Final = ("0.0.0.0", "::")
 PORT_ATTEMPTS: Final = 16
 """With port 0, how often another free port is tried when its number is taken on another address."""
@@ -46,14 +47,15 @@ def listening_sockets(hosts: Sequence[str], port: int, backlog: int | None = 1) 
         StartupError: A host has no address on this machine.
         OSError: The port is taken or not allowed.
     """
-    wanted = {host: _addresses(host) for host in hosts}
+    wanted = {host: addresses_of(host) for host in hosts}
     for _ in range(PORT_ATTEMPTS - 1 if port == 0 else 0):
         with contextlib.suppress(OSError):
             return _bind(wanted, port, backlog)
     return _bind(wanted, port, backlog)
 
 
-def _addresses(host: str) -> Sequence[str]:
+def addresses_of(host: str) -> Sequence[str]:
+    """The addresses that a host stands for. Raises StartupError if it has none."""
     if known := _KNOWN.get(host.lower()):
         return known
     try:

@@ -8,18 +8,17 @@ Flags win over the environment, the environment over the file, and the file over
 from __future__ import annotations
 
 import os
+import re
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.config._member_list import KEEPS_ITS_PLACE, warn_of_advertised_endpoint
-from kvorum.config.compat import like_first_release
-from kvorum.config.endpoints import LOOPBACK, PORT_MAX, HostError, join_endpoint, same_endpoint, split_endpoint
+from kvorum.config._member_list import KEEPS_ITS_PLACE, check_advertised_endpoint
+from kvorum.config.endpoints import LOOPBACK, PORT_MAX, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
 from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
-from kvorum.config.names import LISTEN, Name
-from kvorum.config.settings import FALSE, TRUE, Flags, Settings, Tls
-from kvorum.config.sources import Mistyped, Value, Values, bad_value, build_sections, read_environment, read_file
+from kvorum.config.settings import Flags, Settings, Tls
+from kvorum.config.sources import Value, Values, bad_value, build_sections, read_environment, read_file
 from kvorum.config.text import clean
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.errors import StartupError
@@ -34,23 +33,8 @@ PEER_PORT_DISTANCE: Final = 2000
 HTTP_PORT_DISTANCE: Final = 1000
 NO_LOG_FILES: Final = Path("-")
 
-_PEERS: Final = (Name("deployment", "replica_endpoints"), Name("discovery", "method"))
-_PROTECTIONS: Final = (
-    LISTEN,
-    Name("access", "file"),
-    Name("cluster", "form_closed"),
-    Name("cluster", "version_max"),
-    *(Name("tls", key) for key in Tls.model_fields),
-)
-_STRICTER: Final = {
-    Name("http", "enabled"): FALSE,
-    Name("http", "admin"): FALSE | {"nobody"},
-    Name("http", "queue_names"): {"never"},
-    Name("console", "keys"): {"nobody"},
-    Name("console", "local_only"): TRUE,
-    Name("discovery", "review_tokens"): TRUE,
-}
-"""Keys that are protections only with these values, which allow less than the default."""
+_UNEXPANDED: Final = re.compile(r"^[~\s]|\$[{(A-Za-z_]|\s$")
+"""What a shell would have replaced or dropped in a path."""
 
 
 def load_settings(
@@ -63,12 +47,11 @@ def load_settings(
         The settings, and one sentence for each thing that was ignored or looks wrong; the caller logs them.
 
     Raises:
-        StartupError: A file that cannot be read, a known key with a bad value, or settings that contradict each other.
+        StartupError: A file that cannot be read, an unknown name, a bad value, or settings that contradict each other.
     """
     warnings: list[str] = []
-    mistyped: Mistyped = {}
-    values: Values = read_file(config_file, warnings, mistyped) if config_file else {}
-    values.update(read_environment(environment, warnings, mistyped))
+    values: Values = read_file(config_file, warnings) if config_file else {}
+    values.update(read_environment(environment))
     if flags.verbose:
         values["logging", "log_level"] = Value("debug", "flag --verbose")
     if flags.listen:
@@ -80,12 +63,13 @@ def load_settings(
     given = Settings(**sections)
     base_path = _base_path(given.database.base_path, warnings)
     given = given.model_copy(update={"database": given.database.model_copy(update={"base_path": base_path})})
-    if not like_first_release(environment):
-        _refuse_mistyped(mistyped, values, flags.db_path or Path(base_path, "node_0"))
-    _warn_of_admin(values, warnings)
-    settings = _Resolver(given, values, environment, flags, warnings).resolve()
-    _warn_of_loopback(settings, warnings)
-    warn_of_advertised_endpoint(settings, warnings)
+    if flags.db_path is None:
+        _check_path(base_path, "[database] base_path")
+    else:
+        _check_path(str(flags.db_path), "--db-path")
+    settings = _with_default_listen(_Resolver(given, values, environment, flags, warnings).resolve())
+    _check_mode(settings, values)
+    check_advertised_endpoint(settings)
     _check_limits(settings, values)
     _check_tls(settings.tls)
     if settings.restore.at is not None and settings.restore.at_version is not None:
@@ -96,8 +80,6 @@ def load_settings(
 
 def _base_path(said: str, warnings: list[str]) -> str:
     """Expand ``~``, unless an earlier release has made a directory of that name: it holds the data."""
-    if said != said.strip():
-        warnings.append(f"[database] base_path {said!r} begins or ends with white space, which is part of its name")
     if not said.startswith("~"):
         return said
     if not os.path.isdir(said):  # noqa: PTH112 - never raises
@@ -106,40 +88,36 @@ def _base_path(said: str, warnings: list[str]) -> str:
     return said
 
 
-def _refuse_mistyped(mistyped: Mistyped, values: Values, data_if_alone: Path) -> None:
-    """A warning is too little if a node would run unprotected, or become a cluster of its own by mistake."""
-    for warning, (meant, value) in mistyped.items():
-        if meant in values:
-            continue
-        if meant in _PROTECTIONS or str(value).lower() in _STRICTER.get(meant, ()):
-            msg = f"{warning} This node would run without that protection: correct it, or remove it"
-            raise StartupError(msg)
-        if meant == Name("restore", "from"):
-            msg = f"{warning} This node could form an empty cluster: correct it, or remove it"
-            raise StartupError(msg)
-        if meant in {Name("restore", "at"), Name("restore", "at_version")}:
-            msg = f"{warning} This node could restore another moment: correct it, or remove it"
-            raise StartupError(msg)
-        if meant in _PEERS and not any(name in values for name in _PEERS) and not data_if_alone.exists():
-            msg = f"{warning} This node would begin a cluster of its own: correct it, or remove it"
-            raise StartupError(msg)
-
-
-def _warn_of_admin(values: Values, warnings: list[str]) -> None:
-    said = values.get(("http", "admin"))
-    if said is not None and str(said.value).lower() in TRUE:
-        warnings.append(
-            f'{said.source}: [http] admin = true now means "local": other machines get no changes and no snapshots '
-            'without the token of an administrator. Write "local", or "anyone" to serve them as 0.1 did'
+def _check_path(path: str, setting: str) -> None:
+    """Refuse to make a directory whose name is a slip. One that exists may hold the data."""
+    if (found := _UNEXPANDED.search(path)) and not os.path.isdir(path):  # noqa: PTH112 - never raises
+        msg = (
+            f'{setting} "{path}" would make a directory with {found[0][0]!r} in its name. Write the whole path, '
+            "without variables or spaces around it. If you mean this name, create the directory first"
         )
+        raise StartupError(msg)
 
 
-def _warn_of_loopback(settings: Settings, warnings: list[str]) -> None:
-    if all(map(is_loopback, settings.deployment.listen)) and not is_loopback(settings.own_peer_host):
-        warnings.append(
-            f"this node listens on loopback only, but its peers call it at {settings.own_peer_host}: "
-            "add that address to --listen or [deployment] listen"
-        )
+def _with_default_listen(settings: Settings) -> Settings:
+    """Without ``listen``, a pod listens everywhere. Another node adds the loopback addresses at which it is called."""
+    if "listen" in settings.deployment.model_fields_set:
+        return settings
+    own = [host for host in settings.own_hosts if is_loopback(host) and host.lower() not in LOOPBACK]
+    listen = EVERYWHERE if settings.pod is not None else (*settings.deployment.listen, *own)
+    deployment = settings.deployment.model_copy(update={"listen": listen})
+    return settings.model_copy(update={"deployment": deployment, "is_listen_default": True})
+
+
+def _check_mode(settings: Settings, values: Values) -> None:
+    mode = settings.deployment.mode
+    if mode == "replicated" and not settings.multi_node:
+        problem = 'no nodes are listed. List them in replica_endpoints, or write "standalone"'
+    elif mode == "standalone" and settings.multi_node:
+        problem = 'this node has peers. Write "replicated", or remove mode'
+    else:
+        return
+    msg = f'{values["deployment", "mode"].source}: [deployment] mode = "{mode}", but {problem}'
+    raise StartupError(msg)
 
 
 def _own_host(listen: tuple[str, ...]) -> str:
@@ -267,20 +245,19 @@ class _Resolver:
 
     def _standalone_node_id(self) -> int:
         flag, instance = self._flags.node_id, self._given.deployment.instance_id
-        if self._given.deployment.mode == "replicated":
-            self._warn_of_mode("replicated", "without replica_endpoints this node is standalone")
         if flag:
             msg = f"flag --node-id {flag}: without [deployment] replica_endpoints there is only node 0"
             raise StartupError(msg)
         if instance:
-            source = self._source("deployment", "instance_id")
-            self._warnings.append(f"{source}: instance_id {instance} is ignored, a standalone node is node 0")
+            msg = (
+                f"{self._source('deployment', 'instance_id')}: instance_id is {instance}, but no nodes are listed. "
+                "List them in [deployment] replica_endpoints. To run alone as node 0, remove instance_id"
+            )
+            raise StartupError(msg)
         return 0
 
     def _listed_node_id(self, nodes: int) -> int:
         flag, instance = self._flags.node_id, self._given.deployment.instance_id
-        if self._given.deployment.mode == "standalone":
-            self._warn_of_mode("standalone", "replica_endpoints is present, so this node has peers")
         if flag is None and instance is None and nodes > 1:
             msg = (
                 f"{self._source('deployment', 'replica_endpoints')} names {nodes} nodes but not which one this is; "
@@ -311,9 +288,6 @@ class _Resolver:
             return without
         raise StartupError(msg)
 
-    def _warn_of_mode(self, mode: str, why: str) -> None:
-        self._warnings.append(f'{self._source("deployment", "mode")}: mode = "{mode}" is ignored: {why}')
-
     def _client_port(self, own: int | None) -> int:
         said = self._environment.get("THRIFT_PORT")
         if said is not None:
@@ -342,10 +316,7 @@ class _Resolver:
             said_host, said_port = split_endpoint(said)
         except ValueError as error:
             msg = f'{source}: [deployment] advertise_endpoint holds "{said}"; {error}'
-            if not isinstance(error, HostError):
-                raise StartupError(msg) from None
-            self._warnings.append(f"{msg}, so it is ignored")
-            return join_endpoint(host, port)
+            raise StartupError(msg) from None
         if said_host in ("0.0.0.0", "::"):
             raise bad_value(source, "deployment", "advertise_endpoint", said, "an address that clients can reach")
         return join_endpoint(said_host, said_port)
@@ -428,9 +399,9 @@ def _said(values: Values, section: str, key: str, value: object) -> str:
 def _check_tls(tls: Tls) -> None:
     if (tls.cert_file is None) != (tls.key_file is None):
         msg = "[tls] cert_file and key_file belong together: set both or none"
-    elif tls.cert_file is None and (tls.ca_file is not None or tls.required or tls.peers != "accept"):
+    elif tls.cert_file is None and (tls.ca_file is not None or tls.required or tls.peer_step != "accept"):
         msg = "[tls] is not complete: set cert_file and key_file, the certificate and the key of this node"
-    elif tls.ca_file is None and tls.peers != "accept":
+    elif tls.ca_file is None and tls.peer_step != "accept":
         msg = f'[tls] peers = "{tls.peers}" needs ca_file, by which nodes recognise each other'
     else:
         return

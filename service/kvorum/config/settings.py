@@ -9,12 +9,12 @@ from __future__ import annotations
 
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias, cast
+from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias, cast
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
 from kvorum.config.endpoints import listen_host, split_endpoint
-from kvorum.config.listening import EVERYWHERE
+from kvorum.config.listening import LOCALHOST
 from kvorum.config.moment import END, is_end, read_time_ms
 from kvorum.config.pod import Pod
 from kvorum.core import limits
@@ -85,19 +85,16 @@ class Section(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 
-    tuning: ClassVar[bool] = False
-    """Whether a bad or unknown value is only warned about instead of being an error (contract section 12)."""
-
 
 class Deployment(Section):
-    """Who this node is. `replica_endpoints` alone decides whether there are peers; `mode` is read only to warn."""
+    """Who this node is. `replica_endpoints` decides whether there are peers; `mode` must agree with that."""
 
     mode: Annotated[Literal["standalone", "replicated"], BeforeValidator(_lower)] | None = None
     instance_id: Annotated[int, Field(ge=0)] | None = None
     replica_endpoints: tuple[str, ...] | None = None
     advertise_endpoint: str | None = None
-    listen: Annotated[tuple[str, ...], BeforeValidator(_hosts), Field(min_length=1, description=_HOSTS)] = EVERYWHERE
-    """The addresses on which the client, peer and HTTP ports are opened."""
+    listen: Annotated[tuple[str, ...], BeforeValidator(_hosts), Field(min_length=1, description=_HOSTS)] = LOCALHOST
+    """The addresses on which the client, peer and HTTP ports are opened. Unset in a pod: every interface."""
 
 
 class Database(Section):
@@ -135,8 +132,6 @@ class Reads(Section):
 
 class RocksDb(Section):
     """Tuning of the storage engine."""
-
-    tuning: ClassVar[bool] = True
 
     write_buffer_size_mb: Annotated[int, Field(ge=1, le=4096)] = 64
     max_write_buffer_number: Annotated[int, Field(ge=2, le=64)] = 4
@@ -218,8 +213,13 @@ class Tls(Section):
     """PEM: the CAs whose certificates this node accepts from others."""
     required: bool = False
     """Take no requests on plain connections, over Thrift and HTTP."""
-    peers: Annotated[Literal["accept", "use", "require"], BeforeValidator(_lower)] = "accept"
-    """Between nodes: take TLS from others, also use it, or take nothing else."""
+    peers: Annotated[Literal["accept", "use", "require"], BeforeValidator(_lower)] | None = None
+    """Between nodes: take TLS from others, also use it, or take nothing else. See `peer_step`."""
+
+    @property
+    def peer_step(self) -> str:
+        """The value of `peers` in use. With a CA, peers must prove themselves unless the setting says otherwise."""
+        return self.peers or ("accept" if self.ca_file is None else "require")
 
 
 _MOMENT = f'a time with its zone, such as "2030-01-31T14:05:00Z" or "2030-01-31 14:05 Europe/Berlin", or "{END}"'
@@ -437,6 +437,8 @@ class Settings(BaseModel):
     """True iff `replica_endpoints` is present; a standalone node opens no peer port."""
     client_port: int = 9090
     """Port to listen on, at the addresses of `Deployment.listen`."""
+    is_listen_default: bool = False
+    """Whether no setting or flag has given `Deployment.listen`."""
     advertise_endpoint: str = "localhost:9090"
     """The address that clients and peers are given for this node."""
     client_endpoints: tuple[str, ...] = ("localhost:9090",)
@@ -464,6 +466,14 @@ class Settings(BaseModel):
         if self.pod is not None:
             return self.pod.host(self.pod.ordinal)
         return split_endpoint(self.peer_endpoints[self.node_id])[0] if self.peer_endpoints else "localhost"
+
+    @property
+    def own_hosts(self) -> tuple[str, ...]:
+        """Names or addresses at which clients and peers call this node."""
+        if self.pod is not None:
+            return (self.own_peer_host,)
+        endpoints = (self.client_endpoints[self.node_id], *self.peer_endpoints[self.node_id : self.node_id + 1])
+        return tuple(dict.fromkeys(split_endpoint(endpoint)[0] for endpoint in endpoints))
 
     @property
     def heartbeat_interval_ms(self) -> int:

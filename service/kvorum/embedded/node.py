@@ -90,7 +90,7 @@ def _from_environment() -> tuple[Expiry, Mvcc]:
     warnings: list[str] = []
     if ignored := sorted(name for name in os.environ if name.startswith(_OF_STORE) and name not in variables):
         warnings.append(f"file: and memory: databases ignore {', '.join(ignored)}")
-    sections = build_sections(read_environment(variables, warnings, {}), warnings)
+    sections = build_sections(read_environment(variables), warnings)
     for warning in warnings:
         _log.warning(warning)
     return cast("Expiry", sections["expiry"]), cast("Mvcc", sections["mvcc"])

@@ -112,7 +112,7 @@ class Claim(Held):
             ClaimedError: Another process has the claim.
         """
         try:
-            make_directories(path)
+            make_directories(path, private=True)
             with no_fork:
                 claim = cls(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
         except OSError:

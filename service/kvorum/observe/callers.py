@@ -1,10 +1,10 @@
 """
 Decides who may change something or read the data over HTTP. By default only the machine itself may.
 
-Whoever may run a program on the node's machine, or use `kubectl exec`, has been authorised elsewhere: that is the way
-back in for an operator who has lost all tokens. Such a program comes through the node's Unix socket. An address proves
-nothing, because a port-forward or a TCP sidecar lends that of the machine to anybody: over TCP, an administrator of a
-closed cluster shows a token.
+Whoever may run a program as root or as the node's user, as with `kubectl exec`, has been authorised elsewhere: that is
+the way back in for an operator who has lost all tokens. Such a program comes through the node's Unix socket. An address
+proves nothing, because a port-forward or a TCP sidecar lends that of the machine to anybody: over TCP, an administrator
+of a closed cluster shows a token.
 
 An open cluster goes by the address. It refuses what a proxy or service mesh is seen to forward, and what a foreign web
 page asks through a browser, even by a host name that it has pointed to this machine (DNS rebinding).
@@ -12,12 +12,14 @@ page asks through a browser, even by a host name that it has pointed to this mac
 
 from __future__ import annotations
 
+import os
 import socket
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
 from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.observe.socket_users import is_trusted, user_behind
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -34,6 +36,12 @@ _BACKUP_PATHS: Final = frozenset({"/snapshot", "/log", "/admin/backup", "/admin/
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-envoy-", "l5d-")
 _OTHER_SITES: Final = frozenset({"cross-site", "same-site"})
+
+_OTHER_USER: Final = Refusal(
+    ErrorCode.UNAUTHENTICATED,
+    "without a token, this socket serves only root and the user that runs the node. Run the command as that user "
+    "(sudo -u USER kvorum ...), or name the token of an administrator with KVORUM_TOKEN_FILE",
+)
 
 
 async def _up_to_date(*, stale: bool) -> None:
@@ -98,7 +106,10 @@ class Callers:
             if request.path in _BACKUP_PATHS:
                 text += ", nor to a user with the right to back up (kvorum grant NAME backup)"
             return Refusal(ErrorCode.PERMISSION_DENIED, text)
-        return None if _is_on_socket(request) else await self._refusal_by_address(request, stale=stale)
+        raw = request.get_extra_info("socket")
+        if raw is None or raw.family != socket.AF_UNIX:
+            return await self._refusal_by_address(request, stale=stale)
+        return None if is_trusted(user_behind(raw), os.geteuid()) else _OTHER_USER
 
     async def _refusal_by_address(self, request: web.Request, *, stale: bool) -> Refusal | None:
         why = self.not_local(request) if self._allowed == LOCAL else None
@@ -107,8 +118,8 @@ class Callers:
         if self._closed():
             text = (
                 "the cluster is closed, and this request carries no token of an administrator. Name one with "
-                "KVORUM_TOKEN_FILE, or run the kvorum command of this release on the machine of a node, with "
-                "--endpoints localhost:PORT (in Kubernetes: kubectl exec POD -c kvorum -- kvorum ...)"
+                "KVORUM_TOKEN_FILE, or run the kvorum command on the machine of a node, as root or the node's user, "
+                "with --endpoints localhost:PORT (in Kubernetes: kubectl exec POD -c kvorum -- kvorum ...)"
             )
             return Refusal(ErrorCode.UNAUTHENTICATED, text)
         if why is None:
@@ -153,11 +164,6 @@ class Callers:
         except ValueError:
             return False
         return True
-
-
-def _is_on_socket(request: web.Request) -> bool:
-    raw = request.get_extra_info("socket")
-    return raw is not None and raw.family == socket.AF_UNIX
 
 
 def _token(request: web.Request) -> str | None:

@@ -44,7 +44,7 @@ from kvorum.storage import places
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.layout import FIRST_STORE, IDENTITY, LOG, RESTORING
-from kvorum.storage.ownership import make_directories, sync_directory
+from kvorum.storage.ownership import close_to_others, make_directories, sync_directory
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -104,6 +104,7 @@ def restore(
         Everything, when this returns. Until then the directory has no identity file, so no node starts on it.
     """
     _must_be_empty(path)
+    close_to_others(path)
     draft = path / RESTORING
     try:
         _link_prepared(draft, path)
@@ -126,7 +127,7 @@ def restore(
 def _must_be_empty(path: Path) -> None:
     places.refuse_dangling(path, *path.parents)
     places.check(path / LOG, path / FIRST_STORE)
-    make_directories(path)
+    make_directories(path, private=True)
     found = places.listed(path, places.contents(path)) if path.is_dir() else path.name
     if found:
         msg = (
@@ -140,7 +141,7 @@ def _link_prepared(draft: Path, path: Path) -> None:
     """Let the draft write to the disks that the operator has prepared for log and store."""
     for name in (LOG, FIRST_STORE):
         if (path / name).exists():
-            make_directories(draft)
+            make_directories(draft, private=True)
             (draft / name).symlink_to(f"../{name}")
 
 

@@ -35,7 +35,7 @@ from kvorum.storage.layout import (
     owner_of,
     write_atomically,
 )
-from kvorum.storage.ownership import hand_over, make_directories, sync_directory
+from kvorum.storage.ownership import close_to_others, hand_over, make_directories, sync_directory
 from kvorum.storage.pin import Pin, explained
 from kvorum.storage.visit import Visit
 
@@ -132,7 +132,7 @@ class DataDirectory:
     @classmethod
     def _open(cls, path: Path) -> DataDirectory:
         places.refuse_dangling(path, *path.parents)
-        make_directories(path)
+        make_directories(path, private=True)
         if not path.is_dir():
             msg = f"data directory {path} is not a directory; set [database] base_path to one"
             raise StartupError(msg)
@@ -164,6 +164,7 @@ class DataDirectory:
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(pin, lock, *_read_identity(path))
             undo.callback(directory.visit.end)
+            close_to_others(path)
             log_swap.recover(path)
             places.check(path / LOG, pin.route(directory.state_path))
             for part in (directory.log_path, directory.state_path):

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.storage import places
 from kvorum.storage.layout import LINKED_LOG_DRAFT, LOG, LOG_BEFORE, LOG_DRAFT
-from kvorum.storage.ownership import hand_over_to_parent, sync_directory
+from kvorum.storage.ownership import PART_MODE, hand_over_to_parent, sync_directory
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -25,7 +25,7 @@ def begin(path: Path) -> Path:
     if log.is_symlink():
         places.make_linked(draft, log.readlink() / LINKED_LOG_DRAFT)
     else:
-        draft.mkdir()
+        draft.mkdir(PART_MODE)
     return draft
 
 

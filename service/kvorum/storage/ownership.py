@@ -1,5 +1,5 @@
 """
-Keeps a data directory usable for its owner when another user opens it, such as root with ``kvorum get``.
+Keeps a data directory closed to strangers, and usable for its owner when another user opens it, such as root.
 
 Whoever opens a directory writes to it, if only a new segment of the log. Root gives such files to the owner. Another
 user cannot, and shares them as the owner has shared the lock file, which is what has let that user in.
@@ -19,6 +19,9 @@ if TYPE_CHECKING:
 _CANNOT_SYNC: Final = frozenset({errno.EACCES, errno.EPERM, errno.EINVAL, errno.ENOTSUP})
 """This user may not read the directory, or its file system syncs no directories."""
 
+PART_MODE: Final = 0o770
+"""Of the directories of log and store. The umask and the data directory decide whether the group gets in."""
+
 
 def sync_directory(path: Path) -> None:
     """Make created, renamed and deleted names in a directory durable."""
@@ -29,17 +32,34 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def make_directories(path: Path) -> None:
-    """Create a directory and its missing parents, durably. Root gives them to the owner of the directory above."""
+def make_directories(path: Path, *, private: bool = False) -> None:
+    """
+    Create a directory and its missing parents, durably. Root gives them to the owner of the directory above.
+
+    A ``private`` directory is its owner's alone, unless the one above passes its group on, as with ``fsGroup``.
+    """
     missing = [each for each in (path, *path.parents) if not each.exists()]
     for each in reversed(missing):
-        each.mkdir(exist_ok=True)
+        each.mkdir(_private_mode(each) if private and each == path else 0o777, exist_ok=True)
         hand_over_to_parent(each)
         try:
             sync_directory(each.parent)
         except OSError as error:
             if error.errno not in _CANNOT_SYNC:
                 raise
+
+
+def _private_mode(path: Path) -> int:
+    """The mode for a new data directory."""
+    return PART_MODE if path.parent.stat().st_mode & stat.S_ISGID else 0o700
+
+
+def close_to_others(directory: Path) -> None:
+    """Take the rights of others from a directory, if this user may. The group keeps its rights."""
+    with contextlib.suppress(OSError):  # the top of a volume is often root's; log and store are closed as well
+        mode = stat.S_IMODE(directory.stat().st_mode)
+        if mode & stat.S_IRWXO and not mode & stat.S_ISVTX:  # /tmp is everybody's
+            directory.chmod(mode & ~stat.S_IRWXO)
 
 
 def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = None) -> None:

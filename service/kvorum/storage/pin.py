@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.core.errors import StorageFailedError
+from kvorum.storage.ownership import PART_MODE, close_to_others
 
 RETIRED_MAX: Final = 16
 """A scan can keep a replaced store open. The descriptors of so many former stores are kept from being used again."""
@@ -94,10 +95,11 @@ class Pin:
         return opened.route.joinpath(*names_below)
 
     def add(self, path: Path) -> Path:
-        """Pin a subdirectory too, which is made if it is missing; returns its route."""
+        """Pin a subdirectory too, which is made if it is missing and is closed to others; returns its route."""
         with self._changing:
             if path not in self._opened:
-                self.route(path).mkdir(exist_ok=True)
+                self.route(path).mkdir(PART_MODE, exist_ok=True)
+                close_to_others(self.route(path))
                 self._open(path, self.route(path))
             return self.route(path)
 

@@ -12,12 +12,13 @@ import os
 import re
 import secrets
 import shutil
+import stat
 from pathlib import Path
 from typing import Final
 
 from kvorum.core.errors import StartupError
 from kvorum.storage.layout import DRAFT_SUFFIX, FIRST_STORE, LOG, LOG_NAMES, NODE_FILE, STORE_FILE, STORE_NAME
-from kvorum.storage.ownership import hand_over_to_parent, sync_directory
+from kvorum.storage.ownership import PART_MODE, hand_over_to_parent, sync_directory
 from kvorum.storage.wal.layout import segment_number
 
 NAMES_SHOWN: Final = 3
@@ -94,7 +95,7 @@ def own_files(entry: Path) -> list[Path]:
 def make_successor(entry: Path, present: Path) -> None:
     """Make an empty directory that will replace the present one. If that is behind a link, so is the new one."""
     if not present.is_symlink():
-        entry.mkdir()
+        entry.mkdir(PART_MODE)
         return
     home = present.readlink()
     # The link's own text keeps a relative link relative. It holds only beside the link, and a second link may go away.
@@ -114,6 +115,7 @@ def prepare_like(directory: Path, former: Path, store: str) -> None:
     draft = former.with_name(former.name + DRAFT_SUFFIX)
     remove_data_directory(draft)
     make_successor(draft, former)
+    draft.chmod(stat.S_IMODE(former.stat().st_mode))
     for name, part in linked.items():
         make_successor(draft / name, part)
     draft.rename(directory)
@@ -124,7 +126,7 @@ def make_linked(entry: Path, target: Path) -> None:
     entry.symlink_to(target)
     sync_directory(entry.parent)
     directory = entry.parent / target
-    directory.mkdir()
+    directory.mkdir(PART_MODE)
     hand_over_to_parent(directory)
     sync_directory(directory.parent)
 
@@ -137,7 +139,7 @@ def empty(entry: Path) -> None:
         sync_directory(entry)
     else:
         shutil.rmtree(entry)
-        entry.mkdir()
+        entry.mkdir(PART_MODE)
 
 
 def remove(entry: Path, *in_use: Path) -> None:

@@ -6,6 +6,7 @@ import socket
 
 from kvorum.admin.client import NodeConnection
 from kvorum.testing import LocalCluster, find_free_ports, wait_for
+from kvorum.testing.cluster import NodeProcess
 from tests.process.procfs import listening
 from tests.support.harness import KVORUM, kvorum
 
@@ -32,6 +33,35 @@ def test_all_three_ports_are_on_the_addresses_that_were_named(tmp_path):
 
         assert run(node, "--listen", "*") == {("0.0.0.0", port) for port in ports}
         wait_for(lambda: EXPOSED in node.text, "warning", [node])
+
+
+def test_node_listens_on_loopback_by_default(tmp_path, monkeypatch):
+    """Neither its file, nor its environment, nor a flag names an address."""
+    monkeypatch.setattr(NodeProcess, "_defaults", lambda _: {})
+    with LocalCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        assert {address for address, _ in run(node)} == {"127.0.0.1"}
+
+
+def test_cluster_without_a_ca_is_closed_beyond_loopback_only_on_request(tmp_path):
+    """The command is refused, and a node that finds its cluster closed stops."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        run(node, "--listen", "*")
+        refused = kvorum("access", "close", "-e", node.endpoint)
+        assert refused.returncode != 0
+        assert "the cluster stays open" in refused.stderr
+        node.stop()
+
+        node.environment["KVORUM_TLS__PEERS"] = "accept"
+        run(node, "--listen", "*")
+        assert kvorum("access", "close", "-e", node.endpoint).returncode == 0
+        node.stop()
+
+        del node.environment["KVORUM_TLS__PEERS"]
+        node.start("--listen", "*")
+        assert node.wait() == 1
+        assert 'write [tls] peers = "accept"' in node.text
 
 
 def test_command_is_not_led_to_a_node_that_has_its_port_on_another_address(tmp_path):

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-from contextlib import closing
+import os
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, nullcontext
 from http.client import HTTPConnection
 
 import pytest
 from typer.testing import CliRunner
 
+from kvorum.admin.client import NodeConnection
 from kvorum.cli.commands import app
+from kvorum.config.endpoints import local_socket
 from kvorum.observe.admin import ACTIONS
 from tests.support.certificates import Authority
 from tests.support.harness import Cluster
@@ -60,6 +65,69 @@ def test_address_makes_no_administrator(closed):
     """Every guarded path wants a token, although the request comes from the node's own address."""
     node, _, _ = closed
     assert {request: ask(node.port - 1000, *request) for request in GUARDED} == dict.fromkeys(GUARDED, 401)
+
+
+needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+
+
+@contextmanager
+def another_user():
+    os.seteuid(65534)
+    try:
+        yield
+    finally:
+        os.seteuid(0)
+
+
+@needs_root
+def test_socket_serves_another_user_only_with_a_token(closed):
+    """The kernel tells the node who has connected."""
+    node, _, token = closed
+
+    def status(method, path, **headers):
+        with closing(HTTPConnection("localhost")) as connection:
+            connection.sock = socket.socket(socket.AF_UNIX)
+            with another_user():
+                connection.sock.connect(local_socket(node.port - 1000))
+            connection.request(method, path, "{}" if method == "POST" else None, headers)
+            return connection.getresponse().status
+
+    assert {request: status(*request) for request in GUARDED} == dict.fromkeys(GUARDED, 401)
+    assert status("GET", "/admin/accounts", Authorization=f"Bearer {token}") == 200
+
+
+@needs_root
+def test_command_of_another_user_stays_on_tcp(closed):
+    """There an open cluster serves it, and a closed one asks for its token."""
+    node, _, _ = closed
+    families = []
+    for user in (nullcontext, another_user):
+        with closing(NodeConnection(node.http_endpoint, 60, None)) as connection, user():
+            connection.connect()
+            families.append(connection.sock.family)
+
+    assert families == [socket.AF_UNIX, socket.AF_INET]
+
+
+def test_token_is_not_sent_to_whoever_has_the_name_of_a_socket(closed):
+    """No node has the socket of a tunnel's port, so any user of the machine can take that name."""
+    node, _, token = closed
+    with tunnel(node.port - 1000) as (port, _), socket.socket(socket.AF_UNIX) as stranger, ThreadPoolExecutor() as pool:
+        stranger.bind(local_socket(port))
+        stranger.listen()
+        stranger.settimeout(60)
+
+        def ask_for_a_token():
+            with stranger.accept()[0] as caller, closing(HTTPConnection("127.0.0.1", node.port - 1000)) as relay:
+                relay.connect()
+                relay.sock.sendall(caller.recv(65536))
+                caller.sendall(relay.sock.makefile("rb").read())
+
+        asked = pool.submit(ask_for_a_token)
+        done = run("access", "show", "-e", node.endpoint, "--http-endpoints", f"127.0.0.1:{port}", KVORUM_TOKEN=token)
+        asked.result()
+
+    assert done.exit_code == 0, done.stderr
 
 
 @pytest.mark.parametrize("encrypted", [False, True])

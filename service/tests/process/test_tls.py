@@ -48,14 +48,14 @@ def serial_of(node: Node, authority: Authority) -> str:
 async def test_certificates_change_under_open_connections(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     """New connections see the new certificate, open ones go on; a file that is no certificate changes nothing."""
     authority = Authority(tmp_path / "tls")
-    cluster = make_cluster(settings=authority.settings("localhost"))
+    cluster = make_cluster(settings=authority.settings("localhost", "127.0.0.1"))
     for node in cluster.nodes:
         node.program = kvorum_with("kvorum.app.encryption", LOOK_S=0.1)
     leader = await cluster.serve()
     async with await Connection.open(leader.endpoint, authority.trusted()) as secure:
         assert (await secure.call(set_key(b"k", b"v"))).ok
         first = serial_of(leader, authority)
-        authority.issue("localhost")
+        authority.issue("localhost", "127.0.0.1")
 
         async def changed() -> bool:
             return await asyncio.to_thread(serial_of, leader, authority) != first
@@ -291,7 +291,7 @@ def _openings(authority: Authority, count: int) -> list[bytes]:
 async def test_hostile_openings_disturb_nobody(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     """On all three ports at once, from many addresses; a client with TLS goes on, and nothing is left open."""
     authority = Authority(tmp_path / "tls")
-    cluster = make_cluster(settings=authority.settings("localhost", "127.0.0.1", peers='"require"'))
+    cluster = make_cluster(settings=authority.settings("localhost", "127.0.0.1"))
     node = await cluster.serve()
     before = len(list(Path(f"/proc/{node.pid}/fd").iterdir()))
 

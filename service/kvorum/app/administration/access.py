@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.config.exposure import UNPROVEN_PEERS
 from kvorum.consensus.requests.reads import confirm
 from kvorum.core.cluster_version import ACCESS_CONTROL
 from kvorum.core.codec import encode_operation
@@ -60,8 +61,11 @@ class _Decision:
 class AccessAdministration:
     """The accounts of a cluster, for administrators."""
 
-    def __init__(self, edge: Edge, executor: KvStoreExecutor, consensus: Consensus, routing: RoutingManager) -> None:
-        """``edge`` has what the node enforces."""
+    def __init__(
+        self, edge: Edge, executor: KvStoreExecutor, consensus: Consensus, routing: RoutingManager, *, may_close: bool
+    ) -> None:
+        """``edge`` has what the node enforces. Without ``may_close``, this node does not run in a closed cluster."""
+        self._may_close = may_close
         self._edge = edge
         self._access = edge.access
         self._executor = executor
@@ -156,6 +160,8 @@ class AccessAdministration:
                 kept = tuple((name, renew(self._executor.access.records.get(name, b""))) for name, renew in others)
             except ValueError as problem:
                 return Refusal(ErrorCode.INVALID_ARGUMENT, str(problem))
+            if change.closed and not self._may_close:
+                return Refusal(ErrorCode.INVALID_ARGUMENT, f"the cluster stays open: {UNPROVEN_PEERS}")
             records = tuple(
                 (name.encode(), b"" if account is None else account.encode())
                 for name, account in change.accounts.items()

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kvorum.app.directory import refuse_second_directory, removed
+from kvorum.app.directory import removed
 from kvorum.app.encryption import credentials_of
 from kvorum.app.room_settings import first_configuration
 from kvorum.cluster.place import check_place
@@ -76,7 +76,6 @@ def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_res
         StartupError: The node would not start on it; the text says why and what to do.
     """
     path = settings.data_directory
-    refuse_second_directory(settings)
     found = DataDirectory.look(path)
     if found is not None:
         if found.removed:

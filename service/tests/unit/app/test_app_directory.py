@@ -39,17 +39,3 @@ def test_removed_node_of_a_file_does_not_start(tmp_path):
     directory = DataDirectory.open(settings.data_directory)
     assert directory.incarnation == before
     directory.close()
-
-
-def test_node_told_to_run_alone_does_not_begin_anew_beside_its_own_data(tmp_path):
-    """Node 1 whose file lost the list of nodes would be a new and empty node 0; without data there it may."""
-    environment = {"KVORUM_DATABASE__BASE_PATH": str(tmp_path), "KVORUM_DEPLOYMENT__INSTANCE_ID": "1"}
-    settings, _ = load_settings(config_file=None, environment=environment, flags=Flags())
-    DataDirectory.open(tmp_path / "node_1").close()
-
-    with pytest.raises(StartupError, match="its data is in .*node_1.*replica_endpoints"):
-        open_directory(settings)
-
-    assert [entry.name for entry in tmp_path.iterdir()] == ["node_1"]
-    (tmp_path / "node_1").rename(tmp_path / "elsewhere")
-    open_directory(settings).close()

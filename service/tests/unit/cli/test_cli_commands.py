@@ -97,15 +97,15 @@ def test_status_unreachable_node_is_shown_and_exits_with_4():
 
 
 def test_check_config_says_what_a_node_would_be(tmp_path):
-    """A good file: who the node is and its ports, and a warning for each key that means nothing."""
+    """A good file: who the node is and its ports."""
     file = tmp_path / "kvorum.toml"
-    file.write_text('[deployment]\nreplica_endpoints = ["a:9090", "b:9090", "c:9090"]\n[reads]\nlevel = "local"\n')
+    file.write_text('[deployment]\nreplica_endpoints = ["a:9090", "b:9090", "c:9090"]\n')
 
-    result = run("check-config", "--config", str(file), "--node-id", "2")
+    result = run("check-config", "--config", str(file), "--node-id", "2", "--listen", "*")
 
     assert result.exit_code == 0
     assert "good: node 2 at c:9090, ports client 9090, peer 7090, http 8090" in result.output
-    assert "unknown key level in [reads]" in result.output
+    assert "others call it at c." in run("check-config", "--config", str(file), "--node-id", "2").stderr
     file.write_text(f'[database]\nbase_path = "{file}"\n')
     unusable = run("check-config", "--config", str(file))
     assert unusable.exit_code == 1
@@ -119,7 +119,7 @@ def test_check_config_reads_certificates_as_the_docs_make_them(tmp_path):
     subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True, capture_output=True)
     file = tmp_path / "kvorum.toml"
     file.write_text(
-        '[deployment]\nreplica_endpoints = ["node0.example:9090", "b:9090"]\n'
+        '[deployment]\nreplica_endpoints = ["node0.example:9090", "b:9090"]\nlisten = "*"\n'
         f'[database]\nbase_path = "{tmp_path}/data"\n'
         f'[tls]\ncert_file = "{tmp_path}/tls.crt"\nkey_file = "{tmp_path}/tls.key"\nca_file = "{tmp_path}/ca.crt"\n'
     )

@@ -87,29 +87,20 @@ def test_directory_that_an_earlier_release_made_stays_in_use(said, meant, tmp_pa
 
 
 @pytest.mark.parametrize(
-    ("content", "environment", "warning"),
-    [
-        ('[logging]\nlevel = "debug"', {}, "did you mean [logging] log_level?"),
-        ('[database]\ndb_path = "/data"', {}, "did you mean [database] base_path?"),
-        ("[rocksdb]\nblockCacheSizeMb = 512", {}, "did you mean [rocksdb] block_cache_size_mb?"),
-        ('log_level = "debug"', {}, "did you mean [logging] log_level?"),
-        ("[tools]\nlint = true", {}, "unknown section [tools] is ignored"),
-        ('[deployment]\nadvertise_endpoint = "${HOST}:9090"', {}, "neither a name nor an address, so it is ignored"),
-        ("[http]\nadmin = true", {}, 'admin = true now means "local"'),
-        ("", {"KVORUM_HTTP__ADMIN": "1"}, 'admin = true now means "local"'),
-        ("", {"KVORUM_LOG_LEVEL": "debug"}, "did you mean KVORUM_LOGGING__LOG_LEVEL?"),
-        ("", {"KVORUM_HTTP_PORT": "8000"}, "did you mean KVORUM_HTTP__PORT?"),
-        ("[tsl]\nrequired = true", {"KVORUM_COMPAT": "0.1"}, "did you mean [tls] required?"),
-        ('[deployment]\nendpoints = ["a:9090"]', {"KVORUM_COMPAT": "0.1"}, "did you mean [deployment] replica_"),
-    ],
+    "path", ["$DATA/kvorum", "/srv/${APP}", "$(ROOT)/data", "data ", " /data", "~nobody-here/data"]
 )
-def test_what_the_first_release_accepted_is_one_warning(content, environment, warning):
-    """It has no effect now either: above all, the data is looked for where it was."""
-    settings, (said,) = load(content, **environment)
+def test_path_that_no_shell_has_expanded_is_refused(path, tmp_path):
+    """The data would go below the working directory. A directory of that name may hold it already."""
+    path = path.replace("/srv", str(tmp_path))
+    content, flags = f'[database]\nbase_path = "{path}"', Flags(db_path=Path(path))
+    with pytest.raises(StartupError, match=r"base_path .* create the directory first"):
+        load(content)
+    with pytest.raises(StartupError, match="--db-path"):
+        load_settings(config_file=None, environment={}, flags=flags)
 
-    assert warning in said
-    assert (settings.data_directory, settings.advertise_endpoint) == (Path("data/kvorum/node_0"), "localhost:9090")
-    assert (settings.logging.log_level, settings.http.admin) == ("info", "local")
+    Path(path).mkdir(parents=True)
+    assert load(content)[0].data_directory == Path(path, "node_0")
+    assert load_settings(config_file=None, environment={}, flags=flags)[0].data_directory == Path(path)
 
 
 def test_other_values_of_the_first_release_work():
@@ -119,15 +110,6 @@ def test_other_values_of_the_first_release_work():
     settings, (warning,) = load('[deployment]\ninstance_id = 0\nreplica_endpoints = ["lb:9290", "lb:8290"]')
     assert settings.http_port == 8290
     assert "the HTTP port of node 0" in warning
-
-
-def test_node_that_has_run_alone_starts_despite_mistyped_peers():
-    """Only a new one is stopped."""
-    content = '[deployment]\nendpoints = ["a:9090"]'
-    with pytest.raises(StartupError, match="would begin a cluster of its own"):
-        load(content)
-    Path("data/kvorum/node_0").mkdir(parents=True)
-    assert not load(content)[0].multi_node
 
 
 def test_path_in_a_directory_that_looks_like_a_comment_is_kept():

@@ -152,8 +152,8 @@ def test_load_section_cache_has_a_setting_beside_the_predecessors_knobs(load: Lo
 
     assert settings.cache.max_bytes == 65536
     assert "high_priority_pool_ratio" in warning
-    assert "[cache] is ignored, the storage engine has no such knobs" in load(knob)[1][0]
-    assert "did you mean [cache] max_bytes?" in load("[cache]\nmaxbytes = 4096")[1][0]
+    with pytest.raises(StartupError, match=r"unknown key maxbytes .* a key of \[cache\]: max_bytes"):
+        load(knob + "maxbytes = 4096")
     with pytest.raises(StartupError, match="max_bytes = -1 is not allowed; it must be a whole number from 0"):
         load("[cache]\nmax_bytes = -1")
 
@@ -216,22 +216,6 @@ def test_load_endpoints_from_the_environment(load: Load) -> None:
     assert settings.peer_endpoints == ("a:7090", "[::1]:7090")
 
 
-def test_load_unknown_names_are_one_warning_each(load: Load) -> None:
-    """Unknown keys, sections and variables are warned of once and do no harm."""
-    text = '[reads]\nlevel = "x"\n[weather]\nsun = true\n'
-    environment = {
-        "KVORUM_READS__COLOUR": "red",
-        "KVORUM_PORT": "tcp://10.0.0.1:9090",
-        "KVORUM_SERVICE_HOST": "10.0.0.1",
-    }
-
-    _, warnings = load(text, environment)
-
-    assert len(warnings) == 3
-    for word, warning in zip(("level", "weather", "KVORUM_READS__COLOUR"), warnings, strict=True):
-        assert word in warning
-
-
 def test_load_path_that_no_system_takes_is_refused(load: Load) -> None:
     """Before the node starts, and not by the system call."""
     with pytest.raises(StartupError, match="base_path"):
@@ -239,66 +223,61 @@ def test_load_path_that_no_system_takes_is_refused(load: Load) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "mistyped", "meant"),
+    ("text", "unknown", "instead"),
     [
-        ('[deployment]\nreplica_endpoint = ["a:9090"]', "replica_endpoint", "[deployment] replica_endpoints"),
-        ('[deployment]\nendpoints = ["a:9090"]', "endpoints", "[deployment] replica_endpoints"),
-        ('[deploymnt]\nreplica_endpoints = ["a:9090"]', "[deploymnt]", "[deployment] replica_endpoints"),
-        ('[cluster]\nreplica_endpoints = ["a:9090"]', "[cluster]", "[deployment] replica_endpoints"),
-        ('[server]\nreplica_endpoints = ["a:9090"]', "[server]", "[deployment] replica_endpoints"),
-        ('replica_endpoints = ["a:9090"]', "outside of every section", "[deployment] replica_endpoints"),
-        ("[cluster]\nform_close = true", "form_close", "[cluster] form_closed"),
-        ('[tsl]\ncert_file = "tls.crt"', "[tsl]", "[tls] cert_file"),
-        ("[tls]\nrequire = true", "require", "[tls] required"),
-        ("[http]\nrequired = true", "required", "[tls] required"),
-        ('listen = ["localhost"]', "outside of every section", "[deployment] listen"),
-        ("[cache]\nform_closed = true", "[cache]", "[cluster] form_closed"),
-        ('[access]\nfiles = "users.toml"', "files", "[access] file"),
-        ("[cluster]\nversion_mx = 4", "version_mx", "[cluster] version_max"),
+        ('[database]\nbase_pth = "/data"', "key base_pth in [database]", "a key of [database]: base_path, engine"),
+        ('[database]\ndata_dir = "/data"', "key data_dir in [database]", "base_path"),
+        ("[access]\nclosed = true", "key closed in [access]", "a key of [access]: file"),
+        ('[cluster]\nreplica_endpoints = ["a:9090"]', "key replica_endpoints", "move it to [deployment]"),
+        ('[deployment.net]\nlisten = "a"', "key net in [deployment]", "listen"),
+        ("[rocksdb]\nblock_cache_mb = 512", "key block_cache_mb", "block_cache_size_mb"),
+        ("[memory]\nmax_bytes = 1", "key max_bytes in [memory]", "move it to [cache]"),
+        ("[compression]\nlevel = 1", "key level in [compression]", "one of the sections deployment"),
+        ("[ssl]\nrequired = true", "section [ssl]", "tls"),
+        ("[auth]", "section [auth]", "access"),
+        ("[TLS]\nrequired = true", "section [TLS]", "tls"),
+        ('listen = ["localhost"]', "listen stands outside of every section", "move it to [deployment]"),
+        ("[[nodes]]\nport = 1", "nodes stands outside of every section", "one of the sections"),
+        ("scan = true", "scan = true is not allowed", "begins with [scan]"),
+        ("[[tls]]\nrequired = true", "is not allowed", "begins with [tls]"),
     ],
 )
-def test_load_mistyped_names_are_refused_with_the_right_one(load: Load, text: str, mistyped: str, meant: str) -> None:
-    """A node that ignored them would start with a default that nobody chose: without its peers, or unprotected."""
+@pytest.mark.parametrize("environment", [{}, {"KVORUM_COMPAT": "0.1"}])
+def test_load_unknown_names_are_refused(
+    load: Load, text: str, unknown: str, instead: str, environment: dict[str, str]
+) -> None:
+    """A node that ignored them would start with a default that nobody chose."""
     with pytest.raises(StartupError) as caught:
-        load(text)
+        load(text, environment)
 
-    assert "kvorum.toml" in str(caught.value)
-    assert mistyped in str(caught.value)
-    assert f"did you mean {meant}?" in str(caught.value)
+    problem, _, advice = str(caught.value).partition(unknown)
+    assert "kvorum.toml" in problem
+    assert instead in advice
 
 
 @pytest.mark.parametrize(
-    ("name", "meant"),
+    ("name", "instead"),
     [
-        ("KVORUM_DEPLOYMENT__REPLICA_ENDPOINT", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
-        ("KVORUM_DEPLOYMNT__REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
-        ("KVORUM_DEPLOYMENT_REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
-        ("KVORUM_REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
-        ("KVORUM_TLS_REQUIRED", "KVORUM_TLS__REQUIRED"),
+        ("KVORUM_DEPLOYMENT__REPLICA_ENDPOINT", "replica_endpoints"),
+        ("KVORUM_DEPLOYMNT__REPLICA_ENDPOINTS", "move it to [deployment]"),
+        ("KVORUM_READS__COLOUR", "consistency_level"),
+        ("KVORUM_AUTH__ENABLED", "move it to [faults] or [http]"),
+        ("KVORUM_TLS__", "cert_file"),
+        ("KVORUM_DEPLOYMENT_REPLICA_ENDPOINTS", "write KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
+        ("KVORUM_REPLICA_ENDPOINTS", "write KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
+        ("KVORUM_TLS_REQUIRED", "write KVORUM_TLS__REQUIRED"),
+        ("KVORUM__TLS___REQUIRED", "write KVORUM_TLS__REQUIRED"),
+        ("kvorum_tls__required", "write KVORUM_TLS__REQUIRED"),
+        ("KVORUM_HTTP_PORT", "write KVORUM_HTTP__PORT"),
+        ("KVORUM_LISTEN", "write KVORUM_DEPLOYMENT__LISTEN"),
     ],
 )
-def test_load_mistyped_variables_are_refused_with_the_right_one(load: Load, name: str, meant: str) -> None:
-    """As in the file; one underscore instead of two is a mistake as well."""
-    with pytest.raises(StartupError, match=f"environment variable {name} is ignored; did you mean {meant}\\?"):
+def test_load_unknown_variables_are_refused(load: Load, name: str, instead: str) -> None:
+    """So is the name of a setting with other underscores, or without its section."""
+    with pytest.raises(StartupError, match=f"unknown environment variable {name}") as caught:
         load(environment={name: "8000"})
 
-
-@pytest.mark.parametrize(
-    ("text", "strict", "lax"),
-    [
-        ("[http]\nenable", "false", "true"),
-        ("[console]\nadmin", '"nobody"', '"anyone"'),
-        ("[http]\nqueue_name", '"never"', '"always"'),
-        ("[console]\nkey", '"Nobody"', '"anyone"'),
-        ("[http]\nlocal_only", "true", "false"),
-        ("[access]\nreview_tokens", "true", "false"),
-    ],
-)
-def test_load_mistyped_key_is_refused_if_it_allows_less_than_the_default(load: Load, text, strict, lax) -> None:
-    """With another value, nothing is exposed by ignoring it."""
-    with pytest.raises(StartupError, match="without that protection"):
-        load(f"{text} = {strict}")
-    assert "did you mean" in load(f"{text} = {lax}")[1][0]
+    assert instead in str(caught.value)
 
 
 def test_load_variables_of_others_are_left_alone(load: Load) -> None:
@@ -306,7 +285,11 @@ def test_load_variables_of_others_are_left_alone(load: Load) -> None:
     service = {"SERVICE_HOST": "10.0.0.1", "SERVICE_PORT": "80", "PORT": "tcp://10.0.0.1:80", "PORT_80_TCP_PORT": "80"}
     links = {f"{prefix}_{name}": value for prefix in ("KVORUM", "KVORUM_HTTP") for name, value in service.items()}
 
-    assert load(environment={**links, "KVORUM_ENDPOINTS": "a:9090", "KVORUM_HTTP_ENDPOINTS": "a:8090"})[1] == []
+    options = ("URL", "ENDPOINTS", "HTTP_ENDPOINTS", "TOKEN_FILE", "CLOUD_CREDENTIALS", "CREDENTIALS_DIRECTORY")
+    own = {"KVORUM_PORT": "9091", "KVORUM_NAMESPACE": "shop", "KVORUM_DATABASE_URL": "kvorum://a"}
+
+    assert load(environment=links | {f"KVORUM_{name}": "1" for name in options}) == load()
+    assert load(environment=own) == load()
 
 
 def test_load_whole_file_of_the_predecessor(load: Load) -> None:
@@ -316,27 +299,6 @@ def test_load_whole_file_of_the_predecessor(load: Load) -> None:
     assert settings.client_endpoints == ("localhost:9090", "localhost:9091", "localhost:9092")
     assert [w for w in warnings if "engine has no such knob" not in w] == []
     assert len(warnings) == 8
-
-
-def test_load_storage_tuning_is_never_an_error(load: Load) -> None:
-    """Tuning sections of existing files are ignored with one line where the engine has no such knob."""
-    text = """
-        [rocksdb]
-        write_buffer_size_mb = "big"
-        max_write_buffer_number = 3
-        target_file_size_mb = 64
-        [bloom_filter]
-        enabled = true
-        bits_per_key = 10
-        [compression]
-        levels = ["none", 7]
-    """
-    settings, warnings = load(text)
-
-    assert settings.rocksdb.write_buffer_size_mb == 64
-    assert settings.rocksdb.max_write_buffer_number == 3
-    assert len(warnings) == 4
-    assert "bits_per_key" in "".join(warnings)
 
 
 @pytest.mark.parametrize(
@@ -350,6 +312,7 @@ def test_load_storage_tuning_is_never_an_error(load: Load) -> None:
         ("reads", "consistency_level", '"maybe"', "one of local, leader, read_index"),
         ("reads", "allow_stale_reads", "1", "true or false"),
         ("routing", "follower_writes", '"drop"', '"forward" or "redirect"'),
+        ("rocksdb", "block_cache_size_mb", '"4Gi"', "whole number from 1"),
         ("http", "port", "70000", "whole number from 1 to 65535"),
         ("limits", "max_transaction_operations", "65537", "to 65536"),
         ("logging", "log_level", '"loud"', "one of debug, info, warning, error"),
@@ -426,13 +389,18 @@ def test_load_single_endpoint_needs_no_node_id(load: Load) -> None:
     assert (settings.node_id, settings.multi_node, settings.peer_port, settings.http_port) == (0, True, 7090, 8090)
 
 
-def test_load_mode_that_contradicts_is_a_warning(load: Load) -> None:
-    """The presence of endpoints decides; a mode that says otherwise is warned of."""
-    alone, alone_warnings = load('[deployment]\nmode = "replicated"\ninstance_id = 2')
-    three, three_warnings = load(f'{THREE}mode = "standalone"', node_id=0)
-
-    assert (alone.multi_node, alone.node_id, len(alone_warnings)) == (False, 0, 2)
-    assert (three.multi_node, len(three_warnings)) == (True, 1)
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ('[deployment]\nmode = "replicated"', "no nodes are listed. List them in replica_endpoints"),
+        ("[deployment]\ninstance_id = 2", "no nodes are listed.*remove instance_id"),
+        (f'{THREE}instance_id = 0\nmode = "standalone"', 'has peers. Write "replicated"'),
+    ],
+)
+def test_load_role_that_contradicts_the_list_is_refused(load: Load, text: str, said: str) -> None:
+    """A member whose file has lost the list would acknowledge writes alone."""
+    with pytest.raises(StartupError, match=said):
+        load(text)
 
 
 def test_load_node_id_flag_without_endpoints_is_refused(load: Load) -> None:
@@ -509,7 +477,7 @@ def test_load_db_path_is_used_as_it_is(load: Load) -> None:
     assert load(f'{THREE}[database]\nbase_path = "/data"', node_id=1)[0].data_directory == Path("/data/node_1")
 
 
-@pytest.mark.parametrize("endpoint", ["0.0.0.0:9090", "[::]:9090", "node"])
+@pytest.mark.parametrize("endpoint", ["0.0.0.0:9090", "[::]:9090", "node", "${HOST}:9090"])
 def test_load_advertised_wildcard_is_refused(load: Load, endpoint: str) -> None:
     """Clients must never be told an address that means every address."""
     with pytest.raises(StartupError, match="advertise_endpoint"):
@@ -559,6 +527,14 @@ def test_load_files_of_tls(load: Load) -> None:
 
     assert (settings.tls.cert_file, settings.tls.key_file, settings.tls.required) == ("tls.crt", "tls.key", False)
     assert warnings == []
+
+
+@pytest.mark.parametrize(
+    ("more", "step"), [("", "accept"), ('ca_file = "ca"', "require"), ('ca_file = "ca"\npeers = "accept"', "accept")]
+)
+def test_load_peers_must_prove_themselves_if_there_is_a_ca(load: Load, more: str, step: str) -> None:
+    """Unless the file says otherwise."""
+    assert load(f'[tls]\ncert_file = "crt"\nkey_file = "key"\n{more}')[0].tls.peer_step == step
 
 
 def test_load_mock_algorithm_is_raft_with_a_warning(load: Load) -> None:

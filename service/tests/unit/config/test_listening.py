@@ -28,7 +28,9 @@ def addresses(*hosts):
 @pytest.mark.parametrize(
     ("given", "hosts"),
     [
-        ({}, ("*",)),
+        ({}, ("localhost",)),
+        ({"text": 'replica_endpoints = ["127.0.0.2:9090"]'}, ("localhost", "127.0.0.2")),
+        ({"environment": {"KVORUM_DISCOVERY__METHOD": "kubernetes", "POD_NAME": "kv-0", "POD_NAMESPACE": "a"}}, ("*",)),
         ({"text": 'listen = "localhost"'}, ("localhost",)),
         ({"text": 'listen = ["127.0.0.1", "[::1]"]'}, ("127.0.0.1", "::1")),
         ({"environment": {"KVORUM_DEPLOYMENT__LISTEN": "127.0.0.1, ::1"}}, ("127.0.0.1", "::1")),
@@ -36,7 +38,7 @@ def addresses(*hosts):
     ],
 )
 def test_listen_is_read_from_file_environment_and_flag(tmp_path, given, hosts):
-    """The default is every interface."""
+    """The default is loopback, except in a pod."""
     assert load(tmp_path, **given)[0].deployment.listen == hosts
 
 
@@ -47,34 +49,6 @@ def test_what_is_no_host_is_refused(tmp_path, value):
     """None of these may come to mean every interface."""
     with pytest.raises(StartupError, match=r"\[deployment\] listen = .* without ports"):
         load(tmp_path, f"listen = {value}")
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        *(f"{key} = 'localhost'" for key in ("lisen", "Listen", "listen-address", "listenAddresses", "bind")),
-        *(f"[{section}]\nlisten = 'localhost'" for section in ("http", "rocksdb", "cache", "server", "deployment.net")),
-        "[database]\nlitsen = 'localhost'",
-        "[listen]\nhost = 'localhost'",
-        "[[nodes]]\nlisten = 'localhost'",
-    ],
-)
-def test_misplaced_listen_stops_the_start(tmp_path, text):
-    """Unless the node has its addresses from elsewhere."""
-    with pytest.raises(StartupError, match=r"did you mean \[deployment\] listen\? This node would run without"):
-        load(tmp_path, text)
-    assert load(tmp_path, text, listen=("localhost",))[0].deployment.listen == ("localhost",)
-
-
-@pytest.mark.parametrize(
-    "name", ["LISTEN", "_LISTEN", "LISEN", "BIND_ADDRESS", "DEPLOYMENT_LISTEN", "DEPLOYMENT_LISEN", "HTTP__LISTEN"]
-)
-@pytest.mark.parametrize("value", ["localhost", "tcp://127.0.0.1:9090"])
-def test_misnamed_variable_for_listen_stops_the_start(tmp_path, name, value):
-    """Also in lower case."""
-    for spelt in (f"KVORUM_{name}", f"kvorum_{name}".lower()):
-        with pytest.raises(StartupError, match="did you mean KVORUM_DEPLOYMENT__LISTEN"):
-            load(tmp_path, environment={spelt: value})
 
 
 @pytest.mark.parametrize("service", ["LISTEN", "LISTENER", "BIND", "TLS__LISTEN"])
@@ -107,12 +81,6 @@ def test_single_node_advertises_an_address_at_which_it_listens(tmp_path, listen,
     """Never a wildcard; and `advertise_endpoint` goes first."""
     assert load(tmp_path, listen=(listen,))[0].client_endpoints == (f"{host}:9090",)
     assert load(tmp_path, 'advertise_endpoint = "lb:1"', listen=(listen,))[0].client_endpoints == ("lb:1",)
-
-
-def test_listen_that_peers_cannot_reach_gives_a_warning(tmp_path):
-    """The node starts, but not as its operator thinks."""
-    text = 'replica_endpoints = ["node-0:9090"]\nlisten = "localhost"'
-    assert "its peers call it at node-0" in load(tmp_path, text)[1][0]
 
 
 def test_each_address_gets_one_socket_on_the_same_port():

@@ -15,18 +15,24 @@ LIST = "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"
 POD = {"KVORUM_DISCOVERY__METHOD": "kubernetes", "POD_NAME": "kv-0", "POD_NAMESPACE": "shop"}
 
 
-@pytest.mark.parametrize(
-    ("environment", "is_ignored"),
-    [({}, False), ({LIST: "public:9090"}, False), ({LIST: "a:9090"}, True), ({LIST: "public:9091"}, True), (POD, True)],
-)
-def test_ignored_advertise_endpoint_gets_a_warning(environment, is_ignored):
-    """The warning names the address that the cluster stores."""
+def advertising(environment):
     environment = environment | {"KVORUM_DEPLOYMENT__ADVERTISE_ENDPOINT": "public:9090"}
-    settings, warnings = load_settings(config_file=None, environment=environment, flags=Flags())
-    stored = first_configuration(settings).member(0).client_endpoint
+    return load_settings(config_file=None, environment=environment, flags=Flags())[0]
 
-    assert effective_endpoint(settings) == stored
-    assert (f'advertise_endpoint = "public:9090" is ignored: clients get {stored}' in "".join(warnings)) == is_ignored
+
+@pytest.mark.parametrize("environment", [{}, {LIST: "public:9090"}])
+def test_advertise_endpoint_is_what_the_cluster_stores(environment):
+    """Clients get that address."""
+    assert first_configuration(advertising(environment)).member(0).client_endpoint == "public:9090"
+
+
+@pytest.mark.parametrize(
+    ("environment", "stored"), [({LIST: "a:9090"}, "a:9090"), ({LIST: "public:9091"}, "public:9091"), (POD, "kv-0.")]
+)
+def test_advertise_endpoint_without_effect_is_refused(environment, stored):
+    """The refusal names the address that clients would get."""
+    with pytest.raises(StartupError, match=f"has no effect: clients get {stored}"):
+        advertising(environment)
 
 
 def test_other_spelling_of_the_listed_address_is_kept():
@@ -35,7 +41,7 @@ def test_other_spelling_of_the_listed_address_is_kept():
     settings, warnings = load_settings(config_file=None, environment=environment, flags=Flags())
 
     assert effective_endpoint(settings) == "127.0.0.1:9090"
-    assert "is ignored" not in "".join(warnings)
+    assert warnings == []
 
 
 def test_id_beyond_the_list_is_explained():

@@ -132,7 +132,7 @@ def test_setting_takes_the_end_in_capitals(tmp_path):
         ('at = "now"', "a time with its zone"),
         ('at = "today 14:05 UTC"', "a time with its zone"),
         ('at = "end"\nat_version = 7', "exclude each other"),
-        ("atVersion = 7", "could restore another moment"),
+        ("atVersion = 7", "unknown key atVersion"),
     ],
 )
 def test_node_does_not_start_with_a_doubtful_moment(tmp_path, lines, why):

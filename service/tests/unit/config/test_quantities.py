@@ -81,10 +81,6 @@ def test_value_is_converted_to_the_unit_of_its_key(load):
         ("[cache]\nmax_bytes = 256", 'only 256 bytes; did you mean "256Mi"?'),
         ("[quota]\nsoft_limit_bytes = 2048", "only 2048 bytes"),
         ("[limits]\nrequest_timeout_ms = 30", 'did you mean "30s"?'),
-        ("[cache]\npolicy = 1", "unknown key policy in [cache]"),
-        ('[rocksdb]\nblock_cache_size_mb = "4Gi"', "the default stays"),
-        ("cache = 5", "outside of every section"),
-        ("scan = true", "outside of every section"),
     ],
 )
 def test_likely_mistake_gets_one_warning(load, content, warning):

@@ -50,12 +50,6 @@ def test_other_mistakes_are_not_blamed_on_quotes(tmp_path, line, environment):
     assert "The quotes" not in str(caught.value)
 
 
-def test_warning_of_an_ignored_value_names_the_quotes(tmp_path):
-    """A bad value that only tunes the store stops no node."""
-    _, (warning,) = load(tmp_path, 'rocksdb.block_cache_size_mb = "512"')
-    assert "without quotes; the default stays" in warning
-
-
 @pytest.mark.parametrize("text", ['closed = "true"\n[users]', 'users.shop.token_files = "secret"'])
 def test_access_file_names_the_quotes(tmp_path, text):
     """It shows no value, which could be a token."""
