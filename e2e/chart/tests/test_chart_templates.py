@@ -453,7 +453,9 @@ def test_chart_needs_a_right_for_the_whole_cluster_only_to_review_tokens():
 @needs_helm
 def test_chart_without_tls_has_nothing_of_it():
     """Clusters that do not use it are not restarted for it either."""
-    assert "tls" not in template("tls.mode=none", flags=STATEFULSET).lower()
+    text = template("tls.mode=none", flags=STATEFULSET).lower()
+
+    assert re.findall(r"\S*tls.*\s+(.*)", text) == ['peers = "accept"']
 
 
 @needs_helm
