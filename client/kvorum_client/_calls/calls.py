@@ -26,7 +26,7 @@ from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionL
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.pool import NodePool
 from kvorum_client._connections.wire import Method
-from kvorum_client._topology.leader import LeaderTracker, Strategy
+from kvorum_client._topology.leader import LeaderTracker, SeveralClustersError, Strategy
 from kvorum_client._topology.waiting import Waiting
 from kvorum_client.errors import (
     CertificateRefusedError,
@@ -620,7 +620,7 @@ class Caller:
         return retry
 
     def _judge_unanswered(self, problem: KvorumError, pool: NodePool, *, write: bool) -> Retry:
-        if isinstance(problem, InvalidRequestError):
+        if isinstance(problem, InvalidRequestError | SeveralClustersError):
             return Retry.FAIL
         self.nodes.doubt(pool.endpoint)
         if write and not problem.outcome_known:
@@ -642,6 +642,9 @@ class Caller:
         seen: Any = UNSEEN,
     ) -> Any:
         connection = await self._acquire(pool, kind, deadline)
+        while self.nodes.holds_calls and (kind is not CallKind.LOCAL or method.name == "watch"):
+            await self.nodes.await_agreement(deadline)
+            connection = await self._acquire(pool, kind, deadline)
         starts = self._starts.count
         if catch_up := connection.starts != starts and self._starts.may_lag(connection, fields):
             fields = fields | {"consistency": "read_index"}

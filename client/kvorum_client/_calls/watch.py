@@ -373,6 +373,10 @@ class WatchCalls:
         pool = await nodes.choose(avoid, deadline, prefer_leader=self._at_leader)
         self.endpoint, target = pool.endpoint, nodes.leader if nodes.topology.leads else ""
         connection = await pool.connect(deadline)
+        while nodes.holds_calls:
+            connection.abort()
+            await nodes.await_agreement(deadline)
+            connection = await pool.connect(deadline)
         connection.placed_for = target if self._at_leader else None
         nodes.reconsider()
         return connection

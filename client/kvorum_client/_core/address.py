@@ -43,6 +43,8 @@ class Address:
     """Whether the client was given it; else a node has named it."""
     random: Random
     lateness: Lateness
+    has_rivals: bool = False
+    """Whether further addresses were given, which may lead to another cluster."""
     only_node: int | None = None
     """The one node to which it can lead; None if it may lead to several."""
     gives_way: bool = False
@@ -194,7 +196,7 @@ class Address:
 
     def is_wary(self, other_dials: int) -> bool:
         """Whether calls wait for the greeting. If a silent node may be one of several, only the first dial risks it."""
-        return not self.given or (self.only_node is None and self.failures + other_dials > 0)
+        return self.has_rivals or not self.given or (self.only_node is None and self.failures + other_dials > 0)
 
     def redials(self, waited_s: float, now: float, *, accepted: bool, reached: bool, under_way: int) -> bool:
         """

@@ -94,7 +94,7 @@ class Topology:
     ) -> None:
         self.refresh_s, self.interval_s, self._spread = refresh_s, interval_s, spread
         self.random, self.lateness = random, Lateness()
-        self.addresses = {endpoint: Address(endpoint, True, random, self.lateness) for endpoint in given}
+        self.addresses = {each: Address(each, True, random, self.lateness, has_rivals=len(given) > 1) for each in given}
         self.nodes: dict[int | None, Node] = {}
         """By their ids. None stands for a node that has not greeted, and has no entry."""
         self.members: dict[int, str] = {}
@@ -565,15 +565,15 @@ class Topology:
             node.probed_at, node.recheck_at, node.unheard_since = now, math.inf, min(node.unheard_since, now)
         return due
 
-    def questions(self, now: float, watched: Collection[int]) -> list[str]:
-        """The addresses to ask now, if watches wait at these nodes. From now on they count as asked."""
+    def questions(self, now: float, watched: Collection[int], urgent: Collection[str] = ()) -> list[str]:
+        """The addresses to ask now, if watches wait at these nodes. ``urgent`` ones get no rest. All count as asked."""
         probed = {self._way_to(node_id) for node_id in self.probes(now, watched)} | {self._asked_for_members(now)}
         if any(self._is_suspect(node_id, now) for node_id in watched):
             self.look(now, troubled=True)
         asked = []
         for endpoint, address in self.addresses.items():
-            is_free = not address.asking and address.ask_after <= now
-            if is_free and (endpoint in probed or self._is_due(address, now)):
+            is_due = address.ask_after <= now and (endpoint in probed or self._is_due(address, now))
+            if not address.asking and (is_due or endpoint in urgent):
                 asked.append(endpoint)
                 address.asking, address.asked_at = True, now
                 address.unheard_since = min(address.unheard_since, now)

@@ -21,6 +21,7 @@ from kvorum_client._connections.dialling import Monitor
 from kvorum_client._connections.pool import split_endpoint
 from kvorum_client._connections.watching import Placement
 from kvorum_client._core import witnesses
+from kvorum_client._core.agreement import Agreement
 from kvorum_client._core.identity import Identity
 from kvorum_client._core.topology import ASK_AGAIN_SHARE as ASK_AGAIN_SHARE  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._core.topology import Topology, Use
@@ -60,6 +61,10 @@ class Strategy(StrEnum):
 
 PROBES: Final = 0.02
 """Share of reads with which `Strategy.NEAREST` finds out whether another node has become faster."""
+
+
+class SeveralClustersError(UnavailableError):
+    """The given addresses lead to different clusters. No further attempt can help until an operator acts."""
 
 
 class _Quorum(NamedTuple):
@@ -110,6 +115,11 @@ class LeaderTracker:
         self.placements = {at_leader: Placement(random) for at_leader in (False, True)}
         """The connections of watches, by whether the watches want the leader."""
         self._identity = Identity()
+        self._agreement = Agreement(self.configured)
+        self.holds_calls = False
+        """Whether calls for data must pass `await_agreement`."""
+        self._agreement_known = asyncio.Event()
+        """Clear while calls are held, and further answers may change that."""
         self.leader: str | None = None
         """The core's target. This and the next three are its latest choices, kept for the calls of any thread."""
         self._target: NodePool | None = None
@@ -135,20 +145,55 @@ class LeaderTracker:
     def greeted(self, status: NodeStatus) -> str:
         """Take in what a node says of itself; gives why it must not be used, if so."""
         now = asyncio.get_running_loop().time()
-        if status.endpoint not in self.configured:
-            if objection := self._identity.objection(status, now) or self._token_objection(status.endpoint):
-                return objection
+        if status.endpoint in self.configured:
+            was_divided = bool(self._agreement.objection)
+            self._agreement.heard(status, now)
+            self._follow_given([*self._agreement.claims.values()] if was_divided else [status], now)
+        elif objection := self._identity.objection(status, now) or self._token_objection(status.endpoint):
+            return objection
+        else:
             self._identity.follow(status, now)
-        elif self._identity.learn(status, now):
-            # Another cluster answers at the given addresses: every discovered node has to show again where it belongs.
-            self.topology.replaced()
-            for pool in self.pools.values():
-                if not pool.address.given:
-                    pool.hang_up()
-        self.cluster_version = status.cluster_version
-        self.topology.told(status, now)
+            self._take_in(status, now)
         self.reconsider()
         return ""
+
+    def _unanswered(self, pool: NodePool, *, has_dialled: bool) -> None:
+        """A question has failed. Only a dial shows that no node is there: an old connection may just be dead."""
+        if self.holds_calls and pool.address.given:
+            pool.hang_up()  # its node has to say again where it belongs
+        if has_dialled:
+            was_divided = bool(self._agreement.objection)
+            self._agreement.failed(pool.endpoint)
+            claims = [*self._agreement.claims.values()] if was_divided else []
+            self._follow_given(claims, asyncio.get_running_loop().time())
+
+    def _follow_given(self, statuses: list[NodeStatus], now: float) -> None:
+        """Take in what was said at given addresses, unless they lead to different clusters."""
+        self._hold_calls(now)
+        for status in () if self._agreement.objection else statuses:
+            if self._identity.learn(status, now):
+                # Another cluster answers there: every discovered node has to show again where it belongs.
+                self.topology.replaced()
+                for pool in self.pools.values():
+                    if not pool.address.given:
+                        pool.hang_up()
+            self._take_in(status, now)
+
+    def _take_in(self, status: NodeStatus, now: float) -> None:
+        self.cluster_version = status.cluster_version
+        self.topology.told(status, now)
+
+    def _hold_calls(self, now: float) -> None:
+        """Close or open the way for calls. Those in other threads take the event loop while it is closed."""
+        until = self._agreement.holds_until
+        self.holds_calls = now < until and not self._closed
+        if self.holds_calls:
+            self._believed_until = -math.inf
+            self._wake_by(until)
+        if self.holds_calls and self._agreement.awaited:
+            self._agreement_known.clear()
+        else:
+            self._agreement_known.set()
 
     def note_history(self, point: str | None) -> None:
         """Keep the latest point, not the highest: after a revert, a greeting comes before any version is read."""
@@ -255,6 +300,20 @@ class LeaderTracker:
                 return self.pools[self.leader]
         return self._pick(self._untried(avoid) or self._tiers[0])
 
+    async def await_agreement(self, deadline: Deadline) -> None:
+        """Wait for the answers that show whether the given addresses lead to one cluster. Raises if they do not."""
+        if self._agreement.objection and self._agreement_known.is_set():
+            self._agreement.ask_again()
+            self._step()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(max(0.0, deadline.remaining)):
+                await self._agreement_known.wait()
+        if objection := self._agreement.objection:
+            raise SeveralClustersError(objection)
+        if self.holds_calls and deadline.remaining <= 0:
+            text = f"it is not known yet which cluster answers at {', '.join(sorted(self._agreement.awaited))}"
+            raise UnavailableError(text)
+
     async def _await_target(self, deadline: Deadline) -> None:
         if not self._decided.is_set():
             with contextlib.suppress(TimeoutError):
@@ -347,7 +406,7 @@ class LeaderTracker:
     def _choose(self, now: float, watches: list[WatchConnection], watched: set[int]) -> None:
         topology = self.topology
         self.take_spares(topology.wanted(now, watched - self._probe(watches, now)))
-        for endpoint in topology.questions(now, watched):
+        for endpoint in topology.questions(now, watched, self._agreement.awaited if self.holds_calls else ()):
             self._questions[endpoint] = asyncio.create_task(self._ask(endpoint), name=f"kvorum client asks {endpoint}")
         self._publish(now)
         if self._wants_witnesses:
@@ -377,7 +436,8 @@ class LeaderTracker:
     def _publish(self, now: float) -> None:
         topology = self.topology
         topology.decide(now)
-        self.leader, self._believed_until = topology.target, topology.trusted_until
+        self._hold_calls(now)
+        self.leader, self._believed_until = topology.target, -math.inf if self.holds_calls else topology.trusted_until
         self._target = self.pools.get(self.leader or "")
         for endpoint in topology.needless(now):
             if endpoint not in self._questions and self.pools[endpoint].forget():
@@ -444,11 +504,13 @@ class LeaderTracker:
             self._timer = loop.call_at(self._due, partial(self._step, is_timed=True))
 
     async def _ask(self, endpoint: str) -> None:
-        answered = False
+        answered, pool = False, self.pools[endpoint]
+        has_dialled = not pool.connections
         try:
-            with contextlib.suppress(KvorumError):
-                await self._hear_status(self.pools[endpoint])
-                answered = True
+            await self._hear_status(pool)
+            answered = True
+        except KvorumError:
+            self._unanswered(pool, has_dialled=has_dialled)
         finally:
             del self._questions[endpoint]
             self.topology.ended(endpoint, asyncio.get_running_loop().time(), answered=answered)
@@ -465,8 +527,9 @@ class LeaderTracker:
 
     def abort(self) -> list[asyncio.Future[None]]:
         """End the questions and every connection; gives what is done when they are gone."""
-        self._closed = True
+        self._closed, self.holds_calls = True, False
         self._decided.set()
+        self._agreement_known.set()
         if self._timer is not None:
             self._timer.cancel()
         ending = [each for pool in self.pools.values() for each in pool.abort()]
