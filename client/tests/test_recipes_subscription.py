@@ -27,18 +27,98 @@ def follow(db, until, start="item", fail_at=None, name="log", **options):
 
 
 def test_a_subscription_goes_on_where_its_last_commit_ended(kvorum_db):
-    """Also in the middle of a commit, and after a handler has failed; deletions come too."""
+    """Also after a handler has failed; deletions come too."""
     db = kvorum_db
     db.set_many({("item", 1): "a", ("item", 2): "b"})
     assert follow(db, "b") == ["cleared", "a", "b"]
 
     db.delete(("item", 1))
-    db.set_many({("item", number): number for number in range(3, 9)})
+    for number in range(3, 9):
+        db.set(("item", number), number)
     assert follow(db, 3, batch=1) == [None, 3]
     with pytest.raises(ZeroDivisionError):
         follow(db, 8, fail_at=7, batch=2)
     assert follow(db, 8) == [6, 7, 8]
     assert db.get("log") == ["cleared", "a", "b", None, 3, 4, 5, 6, 7, 8]
+
+
+def transactions_until(db, until, handle=lambda tr, change: None, **options):
+    """The values that each committed transaction of a subscription has handled."""
+    subscription = kvorum.Subscription(db, "log", "item", **options)
+
+    def note(tr, change):
+        key = "seen", db.count("seen")  # of the transactions that have committed
+        handle(tr, change)
+        tr.set(key, [*tr.get(key, []), "cleared" if change.cleared else change.value])
+        if change.value == until:
+            subscription.stop()
+
+    subscription.run(note)
+    return [values for _, values in db.items("seen")]
+
+
+@pytest.mark.parametrize("batch", [1, 4, 100])
+def test_a_transaction_handles_whole_commits(kvorum_db, batch):
+    """Of any size. Only a commit by itself may exceed the batch."""
+    db, sizes = kvorum_db, [*[3] * 35, 1, 250, 2, 99, 2, 1]
+    follow(db, None)
+    for number, size in enumerate(sizes):
+        db.set_many({("item", line): number for line in range(size)})
+
+    handled = transactions_until(db, len(sizes) - 1, batch=batch)
+
+    assert [number for each in handled for number in each] == [n for n, size in enumerate(sizes) for _ in range(size)]
+    assert sum(len({*each}) for each in handled) == len(sizes)
+    assert all(len(each) <= batch or len({*each}) == 1 for each in handled)
+
+
+def test_only_a_commit_that_no_transaction_can_hold_is_split(kvorum_db):
+    """The smaller batches that it leaves behind split none of the next commits."""
+    db = kvorum_db
+    follow(db, None)
+    for name, size in {"a": 3, "huge": 8, "b": 3, "c": 3}.items():
+        db.set_many({("item", name, line): name for line in range(size)})
+
+    def expand(tr, change):
+        if change.value == "huge":
+            tr.set_many({("copy", *change.key, number): 0 for number in range(4000)})
+
+    handled = transactions_until(db, "c", expand)
+
+    assert handled == [["a"] * 3, *[["huge"] * 2] * 4, ["b"] * 3, ["c"] * 3]
+
+
+def test_conflicts_split_no_commit(kvorum_db):
+    db, conflicts = kvorum_db, [kvorum.ConflictError("others wrote")]
+    follow(db, None)
+    db.set_many({("item", line): line for line in range(4)})
+    run = kvorum.AsyncDatabase.run
+
+    def give_up_once(self, function, **options):
+        if conflicts:
+            raise conflicts.pop()
+        return run(self, function, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(kvorum.AsyncDatabase, "run", give_up_once)
+        assert transactions_until(db, 3) == [[0, 1, 2, 3]]
+    assert not conflicts
+
+
+def test_no_part_of_a_commit_with_a_large_clear_is_handled(kvorum_db):
+    db = kvorum_db
+    db.set_many({("item", 1, number): 0 for number in range(1001)})
+    db.set(("item", 1, 2000), "last")
+    subscription = kvorum.Subscription(db, "log", "item")
+    subscription.run(lambda _, change: change.value == "last" and subscription.stop())
+
+    def replace(tr):
+        tr.set(("item", 0), "a")
+        tr.clear("item", begin=("item", 1), end=("item", 2))
+        tr.set(("item", 2), "b")
+
+    db.run(replace)
+    assert transactions_until(db, "b") == [["cleared"], ["a", "b"]]
 
 
 def test_a_copy_that_is_half_made_or_of_other_keys_is_made_anew(kvorum_db):
@@ -159,7 +239,7 @@ def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
     def handle(tr, change):
         if change.cleared:
             return
-        if change.value in broken:
+        if change.value in broken and db.count("copy"):
             raise ZeroDivisionError
         tr.increment("sum", change.value) if limit == "increments" else tr.add("sum", change.value)
         tr.set(("copy", change.value), "x" * 250_000 if limit == "bytes" else "")
@@ -171,8 +251,8 @@ def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
     subscription, broken = kvorum.Subscription(db, "log", "item", batch=60), [70]
     with pytest.raises(ZeroDivisionError):
         subscription.run(handle)
-    assert 60 <= db.count("copy") <= 70
-    broken.clear()
+    assert 0 < db.count("copy") <= 70
+    subscription, broken = kvorum.Subscription(db, "log", "item", batch=60), []
     subscription.run(handle)
     assert db.get("sum") == sum(range(100))
 

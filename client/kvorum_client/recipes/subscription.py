@@ -70,6 +70,8 @@ class AsyncSubscription:
     The position is stored, so the subscription resumes after a restart. Of all processes that run the subscription, one
     is active and the others stand by.
 
+    The changes of one commit are handled in one transaction, unless that exceeds a transaction's size or time.
+
     The first change has ``cleared`` set and the key ``start``: the handler should drop all that it has derived. One
     change for each existing key follows. The subscription starts over in this way if its position is older than the
     retained history, if it is given other keys, or if a range of keys is cleared.
@@ -79,7 +81,7 @@ class AsyncSubscription:
         name: Identifies the subscription, and its stored position.
         start: Whole elements that the watched keys begin with, as for `AsyncDatabase.watch`.
         prefix: A text prefix of the watched keys, as for `AsyncDatabase.watch`.
-        batch: The maximum number of pending changes in one transaction; fewer if the transaction exceeds a limit.
+        batch: Waiting commits share a transaction up to this number of changes. A larger commit gets its own.
         ttl: Seconds after which a standby process takes over from a dead one.
     """
 
@@ -106,6 +108,8 @@ class AsyncSubscription:
         self._batch = batch
         self._fitting: float = batch
         """How many changes a transaction is thought to hold."""
+        self._splits = False
+        """Whether the present commit has proved too much for one transaction."""
         self._handled_s = 0.0
         """How long the handler took for a transaction that has not committed."""
         self._ttl = ttl_of(ttl, LEASE_TTL)
@@ -150,6 +154,7 @@ class AsyncSubscription:
 
     async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
         version, handled, history = await self._db.client.run(self._stored_position)
+        self._splits = False
         while not self._stop.is_set:
             changes = await on_loop(self._watch(version, history))
             try:
@@ -178,8 +183,9 @@ class AsyncSubscription:
             if self._stop.is_set:
                 return
             cleared = bool(batch) and batch[-1].cleared
-            if cleared:
-                batch.pop()
+            if cleared:  # the new beginning stands for the whole commit of the clear
+                whole = max(_ends_of_commits(positions[:-1]), default=0)
+                batch, positions = batch[:whole], positions[:whole]
             last = (None, 0, "") if cleared else position_of(changes)
             while (count := await self._handle_some(lock, handler, batch, positions, last)) < len(batch):
                 batch, positions = batch[count:], positions[count:]
@@ -187,7 +193,7 @@ class AsyncSubscription:
                 return
 
     async def _take(self, changes: AsyncChanges) -> tuple[list[Change], list[_Position]]:
-        """Wait for a change, and add those that need no wait, up to a clear; none after `IDLE_S`."""
+        """Wait for a commit, and add those that need no wait, up to a clear; none after `IDLE_S`."""
         batch: list[Change] = []
         positions: list[_Position] = []
 
@@ -198,7 +204,8 @@ class AsyncSubscription:
         async def fill() -> None:
             await add()
             async with asyncio.timeout(0):
-                while len(batch) < self._batch and not batch[-1].cleared:
+                # The rest of a commit needs no wait, because commits arrive whole.
+                while (len(batch) < self._batch or changes.beyond) and not batch[-1].cleared:
                     await add()
 
         await self._stop.wait(IDLE_S, fill)
@@ -207,16 +214,19 @@ class AsyncSubscription:
     async def _handle_some(
         self, lock: AsyncLock, handler: _Handler, batch: list[Change], positions: list[_Position], last: _Position
     ) -> int:
-        """Commit as many of the first changes as a transaction can hold, by its size and its time; returns how many."""
+        """Handle as many of the first commits as a transaction can hold, by size and time; returns how many changes."""
+        ends = _ends_of_commits(positions) or [0]
         while True:
-            count = min(len(batch), int(self._fitting))
+            least = min(ends[0], int(self._fitting)) if self._splits else ends[0]
+            count = max((end for end in ends if end <= self._fitting), default=least)
             try:
                 await self._handle(lock, handler, batch[:count], positions[count - 1] if count < len(batch) else last)
-            except (TooLargeError, TransactionTooOldError, ConflictError):
-                if count <= 1:
+            except (TooLargeError, TransactionTooOldError, ConflictError) as problem:
+                if count <= 1 or (count == ends[0] and isinstance(problem, ConflictError)):
                     raise
-                self._fitting = count // 2
+                self._fitting, self._splits = count // 2, count <= ends[0]
             else:
+                self._splits = count < ends[0]
                 self._fitting = min(self._fitting * GROWTH, self._batch)
                 return count
 
@@ -238,6 +248,11 @@ class AsyncSubscription:
 
         await self._db.run(handled)
         self._handled_s = 0
+
+
+def _ends_of_commits(positions: list[_Position]) -> list[int]:
+    """After how many changes a commit ends. Each of the present values counts as one commit."""
+    return [count for count, (_, beyond, _) in enumerate(positions, 1) if not beyond]
 
 
 async def _call(handler: _Handler, tr: AsyncTransaction, change: Change) -> None:
