@@ -10,7 +10,6 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
-import django
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -113,8 +112,6 @@ class SiteTasks(Tasks):
         self.alias = alias
         self.named_queues: set[str] = set()
         """The queues that tasks of ``django.tasks`` have named in this process."""
-        self.without_defaults: dict[str, list[str]] = {}
-        """The options in ``DEFAULTS`` that its own tasks lack, as they do since Django 6."""
         self.configure()
 
     def configure(self) -> None:
@@ -130,15 +127,10 @@ class SiteTasks(Tasks):
         self.connection = Connection(url)
 
     def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
-        """Before Django 6 a site has only these tasks, so ``DEFAULTS`` means them."""
+        """``DEFAULTS`` gives the options that a task does not set."""
         given = self.options.get("DEFAULTS", {})
         defaults = {key: given[key] for key in RULES if key in given and key not in options}
-        if django.VERSION < (6,):
-            return super()._task(function, name=name, **defaults, **options)
-        task = super()._task(function, name=name, **options)
-        if function is not None and defaults:
-            self.without_defaults[task.name] = [*defaults]
-        return task
+        return super()._task(function, name=name, **defaults, **options)
 
     def report_dead_letter(self, failure: Failure) -> None:
         """Log a dead letter below the logger ``django``, whose errors go to the site's admins."""

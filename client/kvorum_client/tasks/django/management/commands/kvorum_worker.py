@@ -79,8 +79,6 @@ def _warnings(app: SiteTasks, asked: Sequence[str], named: list[str]) -> Iterato
             yield f"neither QUEUES nor a task names the queue {queue!r}; they name {known}"
     if not asked and app.params.get("QUEUES") == []:
         yield f"QUEUES allows any queue, but this worker takes only {known}; name others with --queue"
-    for name, options in app.without_defaults.items():
-        yield f"DEFAULTS is for the tasks of django.tasks, so {name} lacks its {', '.join(options)}"
 
 
 def _load(backend: str, modules: list[str]) -> SiteTasks:
