@@ -185,6 +185,29 @@ def test_only_a_task_that_asks_for_it_is_tried_again(kvorum_tasks):
         assert [job.state for job in kvorum_tasks.run(app)] == ["delayed", "dead"]
 
 
+def test_defaults_also_reach_kvorums_own_tasks(kvorum_tasks, monkeypatch):
+    """An option of the task wins."""
+    monkeypatch.setattr(app, "tasks", {})
+    with configured(DEFAULTS={"attempts": 1, "keep": 60}):
+        failing = app.task(name="own", keep=5)(lambda: 1 / 0)
+        failing.enqueue()
+        assert [job.state for job in kvorum_tasks.run(app)] == ["dead"]
+    assert failing.options.keep == 5
+
+
+@task
+def count_up(amounts):
+    return {int(number) + 1: [{2: amount}] for number, amount in amounts.items()}
+
+
+def test_numbers_as_keys_become_strings(kvorum_tasks):
+    """Django takes such dicts, although kvorum's own tasks refuse them."""
+    result = count_up.enqueue({41: "a"})
+    kvorum_tasks.run(app)
+    result.refresh()
+    assert (result.args, result.return_value) == ([{"41": "a"}], {"42": [{"2": "a"}]})
+
+
 def test_a_receiver_that_raises_fails_no_job(kvorum_tasks):
     """The task has done its work by then."""
 
@@ -296,15 +319,11 @@ def test_a_failure_is_logged_where_the_site_has_silenced_django(kvorum_tasks, ca
 
 
 def test_the_command_warns_of_what_has_no_effect(monkeypatch, capsys):
-    """A queue that nothing names, and DEFAULTS for a task that is none of Django's."""
-    for name in ("tasks", "without_defaults"):
-        monkeypatch.setattr(app, name, {})
+    """A queue that nothing names."""
+    monkeypatch.setattr(app, "tasks", {})
     monkeypatch.setattr(app, "named_queues", {"mail"})
-    with configured(URL="memory:", DEFAULTS={"attempts": 1, "keep": 60}):
-        assert app.task(name="own", keep=5)(lambda: None).options.attempts == 5
-        with pytest.raises(CommandError):
-            call_command("kvorum_worker", "--queue=mail,Mail")
+    with configured(URL="memory:"), pytest.raises(CommandError):
+        call_command("kvorum_worker", "--queue=mail,Mail")
     assert capsys.readouterr().err.splitlines() == [
         "kvorum: neither QUEUES nor a task names the queue 'Mail'; they name default, mail",
-        "kvorum: DEFAULTS is for the tasks of django.tasks, so own lacks its attempts",
     ]

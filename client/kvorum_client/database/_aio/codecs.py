@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import os
 import re
-import warnings
 from collections.abc import Mapping, Sequence
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
@@ -89,7 +87,7 @@ class Codec(Protocol):
 
 
 class JsonCodec:
-    """Strings, numbers, booleans, lists and dicts."""
+    """Strings, numbers, booleans, lists, and dicts whose keys are strings."""
 
     def encode(self, value: Any) -> bytes:
         """Encode; None is refused, because a missing key reads as None."""
@@ -111,7 +109,7 @@ class JsonCodec:
             )
             raise TypeError(msg) from None
         if type(value) is not str and _MAY_BE_NO_STRING.search(text):
-            _check_dict_keys(value)
+            check_dict_keys(value)
         return text.encode()
 
     def decode(self, value: bytes) -> Any:
@@ -139,9 +137,8 @@ class JsonCodec:
         return is_counter(value)
 
 
-def _check_dict_keys(value: Any) -> None:
-    """JSON makes strings of all keys: warn of that, and refuse a dict in which two become the same."""
-    changed = None
+def check_dict_keys(value: Any) -> None:
+    """Refuse the keys of which JSON would make strings, at any depth. The value must not contain itself."""
     left = [value]
     while left:
         item = left.pop()
@@ -151,21 +148,8 @@ def _check_dict_keys(value: Any) -> None:
             left += item.values()
             for key in item:
                 if not isinstance(key, str):
-                    changed = type(key).__name__
-                    if (name := _to_json(key)) in item:
-                        msg = f"a dict has the keys {key!r} and {name!r}, which are one in JSON: use strings as keys"
-                        raise TypeError(msg)
-    if changed is not None:
-        msg = f"a dict has keys of type {changed}, which come back as strings: use strings as keys"
-        warnings.warn(msg, stacklevel=_level_of_program())
-
-
-def _level_of_program() -> int:
-    """The ``stacklevel`` with which the caller's warning names the first line outside of this package."""
-    frame, level = inspect.currentframe(), 0
-    while frame is not None and str(frame.f_globals.get("__name__")).startswith("kvorum_client.database."):
-        frame, level = frame.f_back, level + 1
-    return level
+                    msg = f"a dict has the key {key!r}, which JSON would return as a string: use strings as keys"
+                    raise TypeError(msg)
 
 
 class StringCodec:

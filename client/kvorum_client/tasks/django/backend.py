@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
+import json
 from datetime import UTC, datetime
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Final
@@ -26,6 +27,7 @@ from kvorum_client.tasks._stored.records import JobInfo, JobNotFoundError
 from kvorum_client.tasks._stored.store import inline
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
+from kvorum_client.toolkit import codec_named
 from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
@@ -64,7 +66,7 @@ class KvorumBackend(BaseTaskBackend):
     """
     The back end for ``django.tasks``, which stores jobs in kvorum.
 
-    Its ``OPTIONS`` are ``URL``, ``ON_COMMIT``, and ``DEFAULTS``, which holds default options for each `KvorumTask`.
+    Its ``OPTIONS`` are ``URL``, ``ON_COMMIT``, and ``DEFAULTS``, which holds default options for each task.
     """
 
     task_class = KvorumTask
@@ -119,7 +121,12 @@ class KvorumBackend(BaseTaskBackend):
         def tell(job: JobInfo) -> None:
             task_enqueued.send(type(self), task_result=self._result(task, job))
 
-        return self._result(task, self.task_for(task).submit(normalize_json(args), normalize_json(kwargs), tell))
+        return self._result(task, self.task_for(task).submit(self._plain(args), self._plain(kwargs), tell))
+
+    def _plain(self, value: Any) -> Any:
+        """Django allows numbers as the keys of a dict, and leaves it to JSON to make strings of them."""
+        value = normalize_json(value)
+        return json.loads(json.dumps(value)) if self.app.store.codec is codec_named("json") else value
 
     def get_result(self, result_id: str) -> Any:
         """Return the current ``TaskResult`` of the job with this id, or raise TaskResultDoesNotExist."""
@@ -189,7 +196,7 @@ class _Runner(SiteTask[..., Any]):
         return result
 
     def _succeed(self, result: Any, value: Any) -> Any:
-        value = normalize_json(value)
+        value = self._backend._plain(value)  # noqa: SLF001 - of this module
         with contextlib.suppress(TypeError, ValueError, TooLargeError):
             stored_result(self.app.store.codec, value)
             # A value that cannot be stored fails the job once it is returned, and `send_failed` tells of that.

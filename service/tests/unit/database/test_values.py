@@ -43,35 +43,34 @@ def test_add_leaves_bytes_alone_that_are_no_counter(url, value):
         assert db.get("count") == (5).to_bytes(8, "little")
 
 
-@pytest.mark.parametrize(
-    ("key", "name"),
-    [(42, "42"), (-7, "-7"), (1.5, "1.5"), (1e-30, "1e-30"), (True, "true"), (None, "null"), (Size.SMALL, "1")],
-)
+@pytest.mark.parametrize("key", [42, -7, 1.5, 1e-30, 1e30, True, None, Size.SMALL])
 @pytest.mark.parametrize("around", [lambda inner: inner, lambda inner: [0, ({"deep": inner},)]], ids=["top", "nested"])
-def test_dict_keys_that_are_no_strings_warn_and_must_not_collide(key, name, around):
-    """A dict that was read and changed again has both forms of the key, and JSON would keep one of the values."""
-    with pytest.warns(UserWarning, match=f"keys of type {type(key).__name__}, which come back as strings"):
-        assert JSON.encode(around({key: 1})) == JSON.encode(around({name: 1}))
-    with pytest.raises(TypeError, match="which are one in JSON"):
-        JSON.encode(around({name: 1, key: 2}))
+def test_dict_keys_that_are_no_strings_are_refused(key, around):
+    """They would come back as strings. A string that looks like one of them is stored."""
+    with pytest.raises(TypeError, match="use strings as keys"):
+        JSON.encode(around({"first": 0, key: 1}))
+    assert JSON.decode(JSON.encode({"42": 1, "null": 2})) == {"42": 1, "null": 2}
 
 
-def test_warning_about_dict_keys_names_the_line_of_the_program(url):
-    """On both faces, and in transactions."""
+def test_no_write_stores_a_dict_whose_keys_would_change(url):
+    """On both faces, in transactions, in queues, and in the arguments of tasks."""
 
     async def write():
         async with kvorum.connect_async(url) as db:
             await db.set("cart", {1: 1})
 
     with kvorum.connect(url) as db:
+        task = kvorum.Tasks(db).task(name="echo")(lambda value: value)
         for action in (
             lambda: db.set("cart", {1: 1}),
             lambda: db.run(lambda tr: tr.set("cart", {1: 1})),
             lambda: asyncio.run(write()),
+            lambda: kvorum.Queue(db, "carts").put({1: 1}),
+            lambda: task.enqueue(value={1: 1}),
         ):
-            with pytest.warns(UserWarning, match="keys of type int") as seen:
+            with pytest.raises(TypeError, match="has the key 1"):
                 action()
-            assert [warning.filename for warning in seen] == [__file__]
+        assert not db.exists("cart")
 
 
 @pytest.mark.parametrize(
