@@ -118,6 +118,38 @@ def test_pruning_keeps_what_a_delta_channel_is_rebuilt_from(url):
     assert len([*graph.checkpointer.list(THREAD)]) < 9
 
 
+@pytest.mark.parametrize("snapshot_frequency", [1, 3, 1000])
+def test_deleting_runs_leaves_the_delta_channel_of_other_runs_whole(kvorum_db, snapshot_frequency):
+    """Or it refuses, and deletes nothing in any thread. The latest runs can always go."""
+    from langgraph.channels.delta import DeltaChannel  # noqa: PLC0415 - the LangGraph of `make oldest` lacks it
+
+    channel = DeltaChannel(lambda log, writes: sum(writes, log), snapshot_frequency=snapshot_frequency)
+    saver = KvorumSaver(kvorum_db)
+    graph, plain = graph_of(saver, state=TypedDict("Deltas", {"log": Annotated[list, channel]})), graph_of(saver)
+
+    def states(thread):
+        history = graph.get_state_history(thread)
+        return [(state.metadata["run_id"], state.values) for state in history]
+
+    refused = 0
+    for number, runs in enumerate([[0], [1], [2], [0, 2], [3], [2, 3]]):
+        thread, earlier = ({"configurable": {"thread_id": f"{name}{number}"}} for name in "ba")
+        for run in range(4):
+            graph.invoke({"log": [run]}, thread | {"metadata": {"run_id": f"{number}-{run}"}})
+        ids, before = [f"{number}-{run}" for run in runs], states(thread)
+        plain.invoke({"log": []}, earlier | {"metadata": {"run_id": ids[0]}})
+        try:
+            saver.delete_for_runs(ids)
+        except ValueError:
+            assert 3 not in runs
+            assert (states(thread), bool(saver.get_tuple(earlier))) == (before, True)
+            refused += 1
+        else:
+            assert states(thread) == [each for each in before if each[0] not in ids]
+            assert saver.get_tuple(earlier) is None
+    assert refused == {1: 0, 3: 3, 1000: 4}[snapshot_frequency]
+
+
 def test_a_task_writes_more_than_a_commit_has_operations(kvorum_db):
     """As one with 10,000 `Send`s does. If it writes again, the first writes stay, but the last error."""
     saver = KvorumSaver(kvorum_db)

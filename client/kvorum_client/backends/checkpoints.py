@@ -18,6 +18,7 @@ from __future__ import annotations
 import itertools
 import json
 import math
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
@@ -72,9 +73,32 @@ def _ranking(late: Iterable[Name]) -> Callable[[Name], tuple[str, int]]:
     return lambda key: ranks.get(key) or (key[3], 0)
 
 
+def _deltas(records: Mapping[Name, Record]) -> set[str]:
+    """The channels that are rebuilt from the writes of ancestors, unless a checkpoint has their value."""
+    return {name for record in records.values() for name in record.metadata.get("counters_since_delta_snapshot", ())}
+
+
+def _of_other_runs(runs: Collection[str], records: Mapping[Name, Record], channels: Collection[Name]) -> set[Name]:
+    """The checkpoints that are not of these runs. Raises ValueError if one of them cannot do without the runs."""
+    kept = {key for key, record in records.items() if str(record.metadata.get("run_id")) not in runs}
+    deltas = _deltas(records)
+    for key in kept:
+        parent = (*key[:3], records[key].parent)
+        if parent in records and parent not in kept:
+            for name, place in records[key].channels(key).items():
+                if name in deltas and place not in channels:
+                    msg = (
+                        f"run {records[parent].metadata.get('run_id')} cannot be deleted: later checkpoints of thread "
+                        f"{key[1]!r} rebuild the DeltaChannel {name!r} from its writes. Delete the later runs with it, "
+                        "or use prune or delete_thread"
+                    )
+                    raise ValueError(msg)
+    return kept
+
+
 def _needed(records: Mapping[Name, Record], channels: Collection[Name]) -> set[Name]:
     """The latest checkpoint of each namespace, and the ancestors from whose writes its delta channels are rebuilt."""
-    deltas = {name for record in records.values() for name in record.metadata.get("counters_since_delta_snapshot", ())}
+    deltas = _deltas(records)
     needed = set()
     for latest in {key[:3]: key for key in records}.values():
         key, unknown = latest, deltas & records[latest].channels(latest).keys()
@@ -296,12 +320,17 @@ class Checkpoints:
     async def delete_runs(self, run_ids: Iterable[str]) -> None:
         """Delete the checkpoints of runs; this reads those of all threads."""
         runs = {*_several(run_ids)}
+        affected: set[str] = set()
 
-        def others(records: Mapping[Name, Record], _: Collection[Name]) -> set[Name]:
-            return {key for key, record in records.items() if str(record.metadata.get("run_id")) not in runs}
+        def check(records: Mapping[Name, Record], channels: Collection[Name]) -> set[Name]:
+            """Keep all, so that a refusal in any thread comes before the first deletion."""
+            affected.update(key[1] for key in records.keys() - _of_other_runs(runs, records, channels))
+            return {*records}
 
         for thread in await self._values.children(("checkpoint",)) if runs else ():
-            await self._keep(thread, others)
+            await self._keep(thread, check)
+        for thread in sorted(affected):
+            await self._keep(thread, partial(_of_other_runs, runs))
 
     async def _keep(self, thread: str, choose: _Choice) -> None:
         """Delete the other checkpoints of a thread, their writes, and the values of no other."""

@@ -172,7 +172,11 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         self._run(self._logic.delete(thread_id))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """Delete the checkpoints of these runs. This scans the checkpoints of all threads."""
+        """
+        Delete the checkpoints of these runs. This scans the checkpoints of all threads.
+
+        Raises ValueError, and deletes nothing, if another run rebuilds a ``DeltaChannel`` from the writes of these.
+        """
         self._run(self._logic.delete_runs(run_ids))
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
