@@ -275,6 +275,19 @@ async def test_an_unknown_outcome_loses_and_repeats_nothing(db, monkeypatch, tak
     assert (await rest(layer, channel), await rest(layer, "work")) == ([], [])
 
 
+async def test_an_outage_after_an_unknown_outcome_is_reported_as_unknown(db, monkeypatch):
+    """The sender must not conclude that nothing was sent."""
+    layer, errors = Layer(db), [kvorum.UnavailableError("away"), kvorum.OutcomeUnknownError("the answer was lost")]
+
+    async def commit(_):
+        raise errors.pop()
+
+    monkeypatch.setattr(Transaction, "commit", commit)
+    with pytest.raises(kvorum.OutcomeUnknownError):
+        await layer.group_send("g", {"n": 1})
+    assert not errors
+
+
 async def test_history_that_is_gone_is_logged(db, monkeypatch, caplog):
     """The groups stay, and the watch goes on."""
     layer, real, again = Layer(db), Watch.poll, []
@@ -296,7 +309,7 @@ async def test_history_that_is_gone_is_logged(db, monkeypatch, caplog):
 
 
 async def test_a_killed_leader_and_an_outage(tmp_path, caplog):
-    """Every message arrives once and in order, and no call raises."""
+    """Every message arrives once and in order. A process changes the groups of its own channels in an outage too."""
     with LocalCluster(tmp_path) as cluster:
         cluster.start()
         first = cluster.leader()
@@ -313,12 +326,50 @@ async def test_a_killed_leader_and_an_outage(tmp_path, caplog):
                 await sending
             cluster.leader().kill()
             late = await member(here, "g")
-            await here.group_send("g", {"n": 60})
-            await here.group_send("g", {"n": 61})
+            with pytest.raises(kvorum.KvorumError):
+                await here.group_send("g", {"n": "refused"})
             first.start()
+            await there.group_send("g", {"n": 60})
+            await there.group_send("g", {"n": 61})
             assert await receiving == [[*range(62)]] * 2
             assert ((await rest(here, late))[-2:], await rest(here, channel)) == ([60, 61], [])
             assert "messages wait for the database" in caplog.text
+
+
+async def test_a_call_that_an_outage_stops_raises_and_is_not_made_later(tmp_path):
+    """Also one that has waited behind another, or behind a change that outlasts the outage."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        cluster.start()
+        node = cluster.leader()
+        with (
+            kvorum.connect(f"{cluster.url}?timeout={WAIT_S}") as patient,
+            kvorum.connect(f"{cluster.url}?timeout=1") as hasty,
+        ):
+            here, there = Layer(patient), Layer(hasty)
+            channel, own = await member(here, "g"), await there.new_channel()
+            node.kill()
+            lost = {"n": "lost"}
+            for _ in range(2):
+                joined, *outcomes = await asyncio.gather(
+                    there.group_add("late", own),
+                    there.send(channel, lost),
+                    there.send("work", lost),
+                    there.group_send("g", lost),
+                    there.group_add("g", "work"),
+                    there.group_discard("g", channel),
+                    there.flush(),
+                    return_exceptions=True,
+                )
+                assert joined is None
+                assert [each for each in outcomes if not isinstance(each, kvorum.UnavailableError)] == []
+            node.start()
+            await here.group_send("late", {"n": 1})
+            assert await numbers(there, own, 1) == [1]
+            async with asyncio.timeout(WAIT_S):
+                while there._process._outbox:
+                    await asyncio.sleep(0.01)
+            await here.group_send("g", {"n": 2})
+            assert (await rest(here, channel), await rest(here, "work")) == ([2], [])
 
 
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
@@ -505,8 +556,8 @@ async def test_changes_of_groups_survive_history_that_is_gone(db, monkeypatch):
     assert (await rest(layer, channel), layer._process.owed) == (["new"], {})
 
 
-async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch, caplog):
-    """No commit fails, and senders give up waiting. After ``expiry``, further messages are dropped."""
+async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch):
+    """No commit fails, and senders give up waiting. After ``expiry``, further messages are refused."""
     layer, real, go = Layer(db, expiry=0.1), Transaction.commit, asyncio.Event()
 
     async def commit(tr):
@@ -518,10 +569,11 @@ async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch, caplog):
         await asyncio.sleep(0.15)
         for call in calls:
             call.cancel()
+        return await asyncio.gather(*calls, return_exceptions=True)
 
     async def overload():
         await send(1)
-        await send(200)
+        assert sum(isinstance(each, kvorum.OverloadedError) for each in await send(200)) == 136
         waiting = len(layer._process._outbox)
         go.set()
         await layer._process._outbox[-1].tried.wait()
@@ -530,4 +582,3 @@ async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch, caplog):
     monkeypatch.setattr("kvorum_client.backends._messages.topics.BATCH_WRITES", 1)
     monkeypatch.setattr(Transaction, "commit", commit)
     assert await layer._connection.arun(overload()) == 65
-    assert "too many wait for the database" in caplog.text

@@ -200,3 +200,12 @@ def test_leftover_options_of_redis_are_explained():
     """The message says where timeouts go."""
     with pytest.raises(TypeError, match="remove redis_options: .*timeout=2"):
         KvorumManager("memory:", redis_options={"socket_timeout": 3})
+
+
+async def test_emit_raises_in_an_outage():
+    """On both faces. Else a short program would end, and its message with it."""
+    url = f"kvorum://127.0.0.1:{find_free_ports(1)[0]}?timeout=0.2"
+    with pytest.raises(kvorum.UnavailableError):
+        await AsyncKvorumManager(url, write_only=True).emit("news", 1)
+    with pytest.raises(kvorum.UnavailableError):
+        await asyncio.to_thread(KvorumManager(url, write_only=True).emit, "news", 1)

@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, Transaction, WatchRange
+from kvorum_client._toolkit import outlasted
 from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._messages import settings
 from kvorum_client.backends._messages.inbox import Inbox
@@ -147,8 +148,13 @@ class _Process(Topics):
                 batch.tr.delete(batch.space.pack(("member", group, channel)))
             return True
 
-        if not await self.post(write) and topic[1] == self.id:
-            self._obey(order, {})
+        is_own = topic[1] == self.id
+        try:
+            await self.post(write, outlasts_outage=is_own)
+        except KvorumError as problem:
+            if not (is_own and outlasted(problem)):
+                raise
+            self._obey(order, {})  # this process keeps the groups of its channels, so the change is done
 
     async def put(self, channel: str, body: bytes, batch: Batch) -> bool:
         if "!" in channel:
@@ -250,12 +256,12 @@ class KvorumChannelLayer(BaseChannelLayer):
         return f"{prefix}.{process.id}!{secrets.token_hex(8)}"
 
     async def send(self, channel: str, message: dict[str, Any]) -> None:
-        """Send a message to one channel."""
+        """Send a message to one channel. In an outage, this raises `KvorumError` after the URL's timeout."""
         self.require_valid_channel_name(channel)
         process, body = self._process, _encoded(message)
         is_full = (inbox := process.inboxes.get(channel)) is not None and not inbox.room()
         write = partial(process.put, channel, body)
-        if is_full or await self._connection.arun(process.post(write, len(body))) is False:
+        if is_full or not await self._connection.arun(process.post(write, len(body))):
             raise ChannelFull(channel)
 
     async def receive(self, channel: str) -> Any:

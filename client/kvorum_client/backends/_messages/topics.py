@@ -15,9 +15,18 @@ import secrets
 import weakref
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, Self, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
 
-from kvorum_client import ClientClosedError, ConflictError, KvorumError, Transaction, Watch, WatchRange
+from kvorum_client import (
+    ClientClosedError,
+    ConflictError,
+    KvorumError,
+    OverloadedError,
+    Transaction,
+    UnavailableError,
+    Watch,
+    WatchRange,
+)
 from kvorum_client._toolkit import PAUSE_S, PAUSE_S_MAX, Inspector, Outage, new_after, outlasted
 from kvorum_client.backends._base.store_space import guess_space
 from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
@@ -36,22 +45,31 @@ FREE_SHARE: Final = 0.05
 KEY_BYTES: Final = 100
 BATCH_WRITES, BATCH_BYTES = 250, 1_000_000
 BATCHES_MAX: Final = 64
-"""So many wait in an outage, or for a cluster that is further behind than the expiry."""
+"""So many wait for a cluster that is further behind than the expiry."""
 
 log: Final = logging.getLogger("kvorum")
 
 
+class _Write(NamedTuple):
+    fill: Callable[["Batch"], Awaitable[bool]]
+    """Returns False if it has dropped its message."""
+    size: int
+    outlasts_outage: bool
+
+
 class Batch:
-    """The writes of one commit. Each is a function of the batch, which returns False if it has dropped its message."""
+    """The writes of one commit."""
 
     tr: Transaction
     has_members: bool
     """Whether a channel that processes share may be in a group."""
+    doubt: KvorumError | None = None
+    """The error of a try that may have committed."""
 
     def __init__(self, db: AsyncDatabase) -> None:
         self.space, self.made_at, self.size = db.space, monotonic(), 0
-        self.writes: list[tuple[Callable[[Batch], Awaitable[bool]], int]] = []
-        self.outcome: list[bool] | Exception | None = None
+        self.writes: list[_Write] = []
+        self.outcome: list[bool] | Exception = []
         self.is_open, self.tried, self.heard = True, asyncio.Event(), asyncio.Event()
         self.topics: list[Topic] = []
         self.lengths: dict[str, int] = {}
@@ -64,14 +82,21 @@ class Batch:
         self.spent += len(value) + KEY_BYTES
         return True
 
-    async def result(self, number: int) -> bool | None:
+    def fail(self, problem: Exception) -> None:
+        """Raise to the senders that wait. No later try has their messages, so they may send them again."""
+        self.writes = [write for write in self.writes if write.outlasts_outage]
+        self.outcome, self.is_open = self.doubt or problem, False
+        self.tried.set()
+
+    async def result(self, number: int) -> bool:
         """That of one write, once the sender's own inboxes have the batch."""
-        if isinstance(self.outcome, Exception):
-            raise self.outcome
-        if self.outcome and self.topics and self.topics[-1][0] == "echo":
+        await self.tried.wait()
+        if isinstance(outcome := self.outcome, Exception):
+            raise outcome
+        if self.topics and self.topics[-1][0] == "echo":
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.heard.wait(), 1)
-        return self.outcome[number] if self.outcome else None
+        return outcome[number]
 
 
 class Topics:
@@ -113,7 +138,10 @@ class Topics:
         return task
 
     async def once(
-        self, body: Callable[[Transaction], Awaitable[T]], lane: str = "", goes_on: Callable[[], bool] = lambda: True
+        self,
+        body: Callable[[Transaction], Awaitable[T]],
+        lane: str = "",
+        goes_on: Callable[[KvorumError], bool] = lambda _: True,
     ) -> T:
         """Commit a transaction once, through outages. A mark tells which try with an unknown outcome took effect."""
         key, outcomes = self.db.space.pack(("done", lane or secrets.token_hex(8))), dict[bytes | None, T]()
@@ -130,26 +158,34 @@ class Topics:
             except ConflictError:
                 continue
             except KvorumError as problem:
-                if not (outlasted(problem) and goes_on()):
+                if not (outlasted(problem) and goes_on(problem)):
                     raise
                 await asyncio.sleep(outage.pause_s(problem))
             else:
                 return outcome
 
-    async def post(self, write: Callable[[Batch], Awaitable[bool]], size: int = 0) -> bool | None:
-        """Write, and return whether that was done; None if it waits for the end of an outage. A message has a size."""
-        if len(self._outbox) > BATCHES_MAX and (self._is_stalled or self._is_late()):
-            return self.drop("too many wait for the database")
+    async def post(
+        self, write: Callable[[Batch], Awaitable[bool]], size: int = 0, *, outlasts_outage: bool = False
+    ) -> bool:
+        """
+        Write, and return whether there was room. A message has a size. Raises in an outage, as any call does.
+
+        A write that ``outlasts_outage`` raises too, but is tried further. It does not wait in an outage that is known.
+        """
+        if len(self._outbox) > BATCHES_MAX and monotonic() > self._outbox[0].made_at + self.expiry:
+            msg = "too many messages wait for the database"
+            raise OverloadedError(msg)
         if not self._outbox:
             self.spawn(self._write())
         if not self._outbox or not self._outbox[-1].is_open:
             self._outbox.append(Batch(self.db))
         batch = self._outbox[-1]
-        batch.writes.append((write, size))
+        batch.writes.append(_Write(write, size, outlasts_outage))
         batch.size, number = batch.size + size, len(batch.writes)
         batch.is_open = number < BATCH_WRITES and batch.size < BATCH_BYTES
-        if not self._is_stalled:
-            await batch.tried.wait()
+        if outlasts_outage and self._is_stalled:
+            msg = "the database is away"
+            raise UnavailableError(msg)
         return await batch.result(number - 1)
 
     def drop(self, reason: str) -> bool:
@@ -163,26 +199,27 @@ class Topics:
         while self._outbox:
             batch = self._outbox[0]
             try:
-                if self._is_late() and self._is_stalled:
-                    self.drop(f"the database has not taken them within {self.expiry:g} s")
-                else:
+                if batch.writes:
                     batch.outcome, self._is_stalled = await self.once(self._fill, self.id, self._stall), False
-            except Exception as problem:  # noqa: BLE001 - raised to the senders that still wait
-                self.drop(str(problem))
-                batch.outcome = None if self._is_stalled else problem
+            except Exception as problem:  # noqa: BLE001 - raised to the senders
+                batch.fail(problem)
             self._outbox.popleft().tried.set()
         self._is_stalled = False
 
-    def _is_late(self) -> bool:
-        return monotonic() > self._outbox[0].made_at + self.expiry
-
-    def _stall(self) -> bool:
-        """Let the senders go on, and say whether the first batch is worth another try."""
-        self._is_stalled = True
-        for batch in self._outbox:
-            batch.is_open = False
-            batch.tried.set()
-        return not self._is_late()
+    def _stall(self, problem: KvorumError) -> bool:
+        """A try has failed: tell all senders, and say whether the first batch is worth another try."""
+        first, *untried = self._outbox
+        if not problem.outcome_known and first.doubt is None:
+            first.doubt = problem
+            return True  # the next try finds out, unless the outage goes on
+        if not problem.retry_transaction:
+            self._is_stalled = True
+            first.fail(problem)
+            for batch in untried:
+                batch.fail(
+                    problem if problem.outcome_known else UnavailableError(f"nothing was sent, after: {problem}")
+                )
+        return bool(first.writes) and monotonic() <= first.made_at + self.expiry
 
     async def _fill(self, tr: Transaction) -> list[bool]:
         batch, counter = self._outbox[0], self.db.space.pack("spent")
@@ -196,7 +233,7 @@ class Topics:
         batch.topics, batch.lengths, batch.spent = [], {}, 0
         room, done = self._budget - int.from_bytes(spent or b"", "little"), []
         reason = f"a minute has room for {self._budget:,} bytes; see bytes_per_minute, and the store's quota"
-        for write, size in batch.writes:
+        for write, size, _ in batch.writes:
             fits = not size or batch.spent + size <= room
             done.append(await write(batch) if fits else self.drop(reason))
         if any(map(self._hears, batch.topics)):
