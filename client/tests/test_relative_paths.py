@@ -1,6 +1,5 @@
 """A program gives a relative URL in one working directory, and first uses it in another."""
 
-import warnings
 from pathlib import Path
 
 import pytest
@@ -38,50 +37,40 @@ def moved(how, url, monkeypatch):
 
 
 @pytest.mark.parametrize("how", ["argument", "variable", "setting"])
-@pytest.mark.parametrize(
-    ("existing", "expected", "warns"),
-    [([], "given", False), (["given"], "given", False), (["used"], "used", True), (["given", "used"], None, True)],
-)
-def test_no_database_is_created_while_the_other_place_has_one(how, existing, expected, warns, tmp_path, monkeypatch):
-    """Of two databases, each entry point keeps the one that kvorum 0.7 has opened."""
+@pytest.mark.parametrize("existing", [[], ["given"], ["used"], ["given", "used"]])
+def test_url_is_refused_while_the_other_place_has_a_database(how, existing, tmp_path, monkeypatch):
+    """The refusal has the absolute URLs of both places."""
     for name in existing:
         (tmp_path / name / "data" / "node_0").mkdir(parents=True)
     made = moved(how, URL, monkeypatch)
-    with warnings.catch_warnings(record=True) as warned:
-        warnings.simplefilter("always")
-        directory = parse(made._url).directory
-    expected = expected or ("used" if how == "setting" else "given")
-    assert directory == str(tmp_path / expected / "data")
-    assert [f"at {directory} is used" in str(each.message) for each in warned] == [True] * warns
+    if "used" in existing:
+        with pytest.raises(ValueError, match="file:///.*/used/data for that one, or file:///.*/given/data"):
+            parse(made._url)
+    else:
+        assert parse(made._url).directory == str(tmp_path / "given" / "data")
 
 
 @pytest.mark.slow
-def test_program_finds_its_data_and_keeps_it(tmp_path, monkeypatch):
-    """A further change of the directory has no effect."""
+def test_open_database_stays_where_it_is(tmp_path, monkeypatch):
+    """A change of the directory after the first call has no effect."""
     with connect("file:../used/data") as db:
         db.set("orders", 41)
     app = Tasks(URL)
-    monkeypatch.chdir("../used")
-    with pytest.warns(UserWarning, match="given/data has none"):
-        db = app.db
-    with db:
-        monkeypatch.chdir(tmp_path)
-        assert app.db.get("orders") == 41
-        assert parse(app.connection._url).directory == str(tmp_path / "used" / "data")
-    assert not (tmp_path / "given" / "data").exists()
+    with app.db:
+        monkeypatch.chdir("../used")
+        assert app.db.get("orders") is None
+        assert parse(app.connection._url).directory == str(tmp_path / "given" / "data")
 
 
-def test_token_and_certificates_follow_the_same_rule(tmp_path, monkeypatch):
-    """Each file for itself."""
+def test_token_and_certificates_are_those_where_the_url_was_given(tmp_path, monkeypatch):
+    """Even if only the other place has them."""
     for name in ("given/ca", "used/ca", "used/token"):
         (tmp_path / name).touch()
-    made = moved("argument", "kvorums://a?token_file=token&ca_file=ca", monkeypatch)
-    with pytest.warns(UserWarning, match="token_file at .*used/token is used"):
-        address = parse(made._url)
-    assert (address.token_file, address.tls.ca_file) == (f"{tmp_path}/used/token", f"{tmp_path}/given/ca")
+    address = parse(moved("argument", "kvorums://a?token_file=token&ca_file=ca", monkeypatch)._url)
+    assert (address.token_file, address.tls.ca_file) == (f"{tmp_path}/given/token", f"{tmp_path}/given/ca")
 
 
-def test_two_paths_to_one_database_are_not_warned_of(tmp_path, monkeypatch):
+def test_two_paths_to_one_database_are_not_refused(tmp_path, monkeypatch):
     """Nor is a working directory that has been deleted."""
     (tmp_path / "data" / "node_0").mkdir(parents=True)
     made = moved("argument", "file:../data", monkeypatch)

@@ -58,44 +58,39 @@ def test_names_with_such_characters_can_be_reached(tmp_path):
     assert parse(f"file:{tmp_path}/data ").directory == f"{tmp_path}/data "
 
 
-def test_hash_sign_in_a_name_is_warned_of():
-    """`app#1` and `app#2` are the same keys."""
-    with pytest.warns(UserWarning, match="write %23"):
-        assert parse("kvorum://a/app#1").path == ("app",)
+def test_hash_sign_in_a_name_is_refused():
+    """`app#1` and `app#2` would be the same keys."""
+    with pytest.raises(ValueError, match=r"write %23.* open it as kvorum://a/app$"):
+        parse("kvorum://a/app#1")
 
 
 @pytest.mark.parametrize(
-    ("written", "exists"),
+    ("written", "exists", "misread"),
     [
-        ("build #12/data", False),
-        ("build #12", False),
-        ("c#sharp", False),
-        ("build # 12/data", False),
-        ("feature%2Flogin", False),
-        ("build # 12", True),
-        ("why?", True),
-        ("a%20b/data", True),
+        ("build #12/data", False, "build"),
+        ("build #12", False, "build"),
+        ("c#sharp", False, "c"),
+        ("build # 12/data", False, "build"),
+        ("feature%2Flogin", False, "feature/login"),
+        ("build # 12", True, "build"),
+        ("why?", True, "why"),
+        ("a%20b/data", True, "a b/data"),
     ],
 )
-def test_path_without_escapes_is_warned_of(written, exists, tmp_path):
-    """The warning names the directory that is opened instead. `Path.as_uri` reaches the one that was meant."""
+def test_path_without_escapes_is_refused(written, exists, misread, tmp_path):
+    """The refusal leads to the directory that the URL spells. `Path.as_uri` reaches the one that was meant."""
     meant = tmp_path / written
     if exists:
         meant.mkdir(parents=True)
-    with pytest.warns(UserWarning, match="as_uri") as warned:
-        directory = parse(f"file:{meant}").directory
-    assert f"directory {directory};" in str(warned[0].message)
-    assert parse(meant.as_uri()).directory == str(meant) != directory
-
-
-def test_host_in_front_of_a_directory_is_warned_of():
-    """Other programs take it for this machine. Released programs may have data in ./localhost."""
-    with pytest.warns(UserWarning, match="localhost/srv/data; name no host"):
-        parse("file://localhost/srv/data")
+    with pytest.raises(ValueError, match="as_uri") as refused:
+        parse(f"file:{meant}")
+    (tmp_path / misread).mkdir(parents=True)
+    assert parse(str(refused.value).rpartition(" ")[2]).directory == str(tmp_path / misread)
+    assert parse(meant.as_uri()).directory == str(meant)
 
 
 @pytest.mark.parametrize("written", ["100%/data", "data?", "data?timeout=5", "data # of the shop", "a%20b"])
-def test_usual_path_is_not_warned_of(written, tmp_path, recwarn):
+def test_usual_path_is_taken(written, tmp_path, recwarn):
     """A comment, options, an escape, and a percent sign that is none."""
     (tmp_path / "100%").mkdir()
     parse(f"file:{tmp_path}/{written}")

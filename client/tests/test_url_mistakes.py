@@ -12,6 +12,12 @@ from kvorum_client.database import connect_async
 from kvorum_client.database._aio.url import parse
 
 
+def offered_for(url):
+    with pytest.raises(ValueError, match="If you have stored data with this URL") as refused:
+        parse(url)
+    return str(refused.value).rpartition(" ")[2]
+
+
 @pytest.mark.parametrize(
     ("path", "names"),
     [
@@ -30,21 +36,33 @@ from kvorum_client.database._aio.url import parse
         ("./app", (".", "app")),
     ],
 )
-def test_mistyped_path_is_warned_of_and_keeps_its_data(path, names):
-    """The path that the warning offers names the same keys, without a warning."""
-    with pytest.warns(UserWarning, match="names the subspace") as warned:
-        assert parse(f"kvorum://a/{path}").path == names
-    offered = str(warned[0].message).rpartition(" ")[2]
-    assert parse(f"kvorum://a{offered}").path == names
+def test_mistyped_path_is_refused_and_keeps_its_data(path, names):
+    """The URL that the refusal offers names the same keys, with the same hosts and options."""
+    address = parse(offered_for(f"kvorum://a,[::1]/{path}?values=str"))
+    assert (address.endpoints, address.path, address.values) == (("a:9090", "[::1]:9090"), names, "str")
 
 
-@pytest.mark.parametrize("rest", [";file:/b", ",file:/b", " file:/b", ";", ",", "&timeout=5", " kvorum://b"])
-def test_mistyped_directory_is_warned_of_and_keeps_its_data(rest, tmp_path):
-    """`Path.as_uri` names the same directory, without a warning."""
-    meant = tmp_path / f"a{rest}"
-    with pytest.warns(UserWarning, match="names the directory"):
-        assert parse(f"file:{tmp_path}/a{rest}").directory == str(meant)
-    assert parse(meant.as_uri()).directory == str(meant)
+@pytest.mark.parametrize(
+    "rest", [";file:/b", ",file:/b", " file:/b", ";", ",", "&timeout=5", " kvorum://b", "/$DATA", "/${DATA}", "{name}"]
+)
+def test_mistyped_directory_is_refused_and_keeps_its_data(rest, tmp_path):
+    """The URL that the refusal offers names the same directory."""
+    assert parse(offered_for(f"file:{tmp_path}/a{rest}")).directory == str(tmp_path / f"a{rest}")
+
+
+@pytest.mark.parametrize("path", ["//var/lib/shop", "//localhost/srv", "//data", "$DATA/shop"])
+def test_url_that_would_lead_below_the_working_directory_is_refused(path, tmp_path, monkeypatch):
+    """A slash is missing, or a variable was not replaced."""
+    monkeypatch.chdir(tmp_path)
+    assert parse(offered_for(f"file:{path}")).directory == str(tmp_path / path.lstrip("/"))
+
+
+@pytest.mark.parametrize("url", ["", "kvorum://a/app?token_file=", "kvorums://a?ca_file=&timeout=5"])
+def test_empty_url_or_option_is_refused(url, monkeypatch):
+    """No default takes its place."""
+    monkeypatch.setenv("KVORUM_URL", "memory:")
+    with pytest.raises(ValueError, match="empty"):
+        parse(url)
 
 
 @pytest.mark.parametrize("between", [";", " ", ", ", ",", "|"])
@@ -61,9 +79,11 @@ def test_list_that_never_led_to_data_is_refused(url, between):
         "kvorum://a, b:1,[::1]/shop:prod/my shop/v1.2/ana@example.org",
         "kvorum://a/app?token_file=/run/shop@1/token # was redis://cache",
         "file:./a, b/c d",
+        "file://./a",
+        "file://~/a",
     ],
 )
-def test_usual_url_is_not_warned_of(url, recwarn):
+def test_usual_url_is_taken(url, recwarn):
     """Names may have spaces, colons and an @."""
     parse(url)
     assert not recwarn.list

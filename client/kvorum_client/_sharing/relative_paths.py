@@ -1,18 +1,16 @@
 """
 Where a relative path leads, if a program changes its working directory between giving a URL and using it.
 
-A path begins where the URL was given. Earlier releases began it where the URL was first used, so what exists only
-there is used instead.
+A path begins where the URL was given. If a database exists where the URL is first used, neither place is opened.
 """
 
 from __future__ import annotations
 
 import logging
 import os
-import warnings
-from dataclasses import asdict, replace
+from dataclasses import asdict
 from pathlib import Path
-from typing import Any, Final
+from typing import Final
 from urllib.parse import quote
 
 from kvorum_client._toolkit import Address, Resolved, parse_again
@@ -81,11 +79,20 @@ def settle(name: str | None, *, is_setting: bool) -> str | None:
 def _settled(url: Resolved, *, is_setting: bool) -> Resolved:
     """The URL with the paths to open now. For a setting, `note_setting` knows where the URL was given."""
     setting = _settings.get(url)
-    given = _paths(setting if setting and is_setting else url.address)
-    # If several places hold a database, the first one wins: that is the one which kvorum 0.7 has written to.
-    meanings = [_paths(each) for each in (url.address, setting, parse_again(url)) if each]
-    chosen = {name: _choose(name, path, [each[name] for each in meanings]) for name, path in given.items()}
-    return url.leading_to(_with_paths(url.address, chosen))
+    given = setting if setting and is_setting else url.address
+    for other in (url.address, setting, parse_again(url)):
+        if other and other.directory and given.directory:
+            _must_be_the_only_one(given.directory, other.directory)
+    return url.leading_to(given)
+
+
+def _must_be_the_only_one(given: str, other: str) -> None:
+    if holds_database(other) and os.path.realpath(other) != os.path.realpath(given):
+        msg = (
+            f"the working directory has changed since the URL was given, and the URL also names another database. "
+            f"Write an absolute path: {Path(other).as_uri()} for that one, or {Path(given).as_uri()}"
+        )
+        raise ValueError(msg)
 
 
 def absolute_url(url: Resolved) -> str:
@@ -108,30 +115,3 @@ def _paths(address: Address) -> dict[str, str]:
     files = asdict(address.tls) if address.tls else {}
     paths = {"directory": address.directory, "token_file": address.token_file, **files}
     return {name: path for name, path in paths.items() if path}
-
-
-def _with_paths(address: Address, paths: dict[str, Any]) -> Address:
-    files = {**paths}
-    directory, token_file = files.pop("directory", None), files.pop("token_file", None)
-    return replace(
-        address, directory=directory, token_file=token_file, tls=address.tls and replace(address.tls, **files)
-    )
-
-
-def _choose(name: str, given: str, paths: list[str]) -> str:
-    """The first of the paths at which something exists, or else the given one."""
-    is_directory = name == "directory"
-    found = [*filter(holds_database if is_directory else os.path.exists, paths)]
-    if not found:
-        return given
-    chosen = found[0]
-    unused = [path for path in (given, *found) if os.path.realpath(path) != os.path.realpath(chosen)]
-    if unused and (is_directory or given in unused):
-        what = "database" if is_directory else name
-        state = "has another" if unused[0] in found else "has none"
-        warnings.warn(
-            f"the working directory has changed since the URL was given. The {what} at {chosen} is used; "
-            f"{unused[0]} {state}. Write an absolute path into the URL",
-            stacklevel=2,
-        )
-    return chosen

@@ -6,7 +6,6 @@ import copy
 import os
 import re
 import unicodedata
-import warnings
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
@@ -94,17 +93,15 @@ def parse(url: str | None = None) -> Address:
     """
     if isinstance(url, Resolved):
         return url.address
-    url = _text(url or os.environ.get(VARIABLE))
+    url = _text(os.environ.get(VARIABLE) if url is None else url)
     address, refusal = _read(url)
     if address is None:
         raise ValueError(_without_secrets(refusal, url))
-    for doubt in _doubts(url, address):
-        warnings.warn(doubt, stacklevel=3)
     return address
 
 
 def parse_again(url: str) -> Address | None:
-    """What a URL means in the present working directory, without its warnings. None if that directory is gone."""
+    """What a URL means in the present working directory, even if it seems mistyped. None if that directory is gone."""
     try:
         return _address(url)
     except FileNotFoundError:
@@ -114,9 +111,12 @@ def parse_again(url: str) -> Address | None:
 def _read(url: str) -> tuple[Address | None, str]:
     """The address, or why there is none. The exception may quote a secret, so no other one may be chained to it."""
     try:
-        return _address(url), ""
+        address = _address(url)
     except ValueError as problem:
         return None, str(problem)
+    text = _trimmed(url)
+    doubt = url_doubts.refusal(text, split(text), address.directory)
+    return (None, doubt) if doubt else (address, "")
 
 
 def _without_secrets(refusal: str, url: str) -> str:
@@ -129,18 +129,6 @@ def _without_secrets(refusal: str, url: str) -> str:
     return refusal
 
 
-def _doubts(url: str, address: Address) -> list[str]:
-    text = _trimmed(url)
-    parts, doubts = split(text), list[str | None]()
-    if re.match(r"(?!file:)[^#]*[^#\s]#", text):
-        doubts.append("all after the # in the URL is ignored; if it belongs to a name, write %23")
-    if address.endpoints:
-        doubts.append(url_doubts.of_subspace(url, parts.path))
-    elif address.directory:
-        doubts.append(url_doubts.of_directory(url, parts.netloc + parts.path, address.directory))
-    return [doubt for doubt in doubts if doubt]
-
-
 def _address(url: str) -> Address:
     parts = _parts(url)
     if _has_login(parts):
@@ -149,6 +137,9 @@ def _address(url: str) -> Address:
     options = _options(parts.query)
     if unknown := sorted(options.keys() - set(OPTIONS)):  # perhaps with a token in it, so it is not shown
         msg = f"{url.partition('?')[0]!r}: unknown option {unknown[0]!r}; there are {', '.join(OPTIONS)}"
+        raise ValueError(msg)
+    if empty := [name for name, text in options.items() if not text]:
+        msg = f"{empty[0]} in the URL is empty: give it a value, or leave it out"
         raise ValueError(msg)
     common, tls = _common(url, parts.scheme, options), _tls(url, parts.scheme, options)
     if parts.scheme in ("kvorum", "kvorums"):
@@ -271,7 +262,7 @@ def _directory(text: str, url: str) -> str:
 
 def _text(url: object) -> str:
     if not url:
-        msg = f"no URL: pass one, or set {VARIABLE}, to {FORMS}"
+        msg = f"no URL, or an empty one: pass {FORMS}, or set {VARIABLE} and pass none"
         raise ValueError(msg)
     if not isinstance(url, str):
         msg = f"the URL must be a str, not {type(url).__name__}: write {FORMS}"

@@ -1,4 +1,4 @@
-"""Finds what seems mistyped in a URL that can be opened. Such a URL is not refused: a program may have data there."""
+"""Refuses a URL that seems mistyped. A program may have data at that place, so the refusal says how to reach it."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import os
 import re
 from pathlib import Path
 from typing import Final
-from urllib.parse import quote, unquote
+from urllib.parse import SplitResult, quote, unquote
 
-from kvorum_client._base.hiding import hide_secrets
+from kvorum_client._base.hiding import MASK
 
 ONE_URL: Final = "Give one URL, with commas between its hosts and the options last: kvorum://host1,host2/app?timeout=5"
 
 _ANOTHER_URL: Final = re.compile(r"\w://|[\s,;|]['\"]?(?:kvorums?\+)?(?:file|memory):", re.IGNORECASE)
 
-_IN_SUBSPACE: Final = {
+_VARIABLE: Final = {"a variable that was not replaced": r"\$[{(A-Za-z_]|\{.*\}|<.*>|%\("}
+_IN_SUBSPACE: Final = _VARIABLE | {
     "a ';' or a like separator": r"[;|\\\uff0c\uff1b\uff1f\u3001]",
     "a space before a host": r"\s(?:[\w-]+\.\w|localhost|[a-zA-Z]{2,}-?\d+(?:/|$))",
     "a space before a host and the same path": r"^(/.+?)/?\s+[^/]+\1/?$",
     "a port": r":\d{4,5}(?:/|$)",
-    "a variable that was not replaced": r"\$[{(A-Za-z]|\{.*\}|<.*>|%\(",
     "a '.' or '..', which is a name like any other": r"/\.\.?(?:/|$)",
 }
-_IN_DIRECTORY: Final = {
-    "a ';'": ";",
-    "a ',' at its end": ",$",
+_IN_DIRECTORY: Final = _VARIABLE | {
+    "a ';', or a ',' at its end": ";|,$",
     "an option without a '?'": r"[&,\s](?:timeout|values|own|exclusive)=",
+    "an escaped slash": "%2[Ff]",
 }
 
 
@@ -35,48 +35,42 @@ def is_list(url: str) -> bool:
     return _ANOTHER_URL.search(behind_scheme) is not None
 
 
-def of_subspace(url: str, path: str) -> str | None:
-    """A warning about a cluster's URL, if it needs one. ``path`` is as it was written."""
-    cause = _cause(url, path, _IN_SUBSPACE)
+def refusal(url: str, parts: SplitResult, directory: str | None) -> str | None:
+    """Why a URL is refused, if it is. ``parts`` are as they were written."""
+    if directory is None:
+        cause, advice = _cause(url, parts.path, _IN_SUBSPACE), ONE_URL
+        names = [unquote(part) for part in parts.path.split("/") if part]
+        path = "/".join(quote(name, safe="") if name.strip(".") else name.replace(".", "%2E") for name in names)
+        hosts = parts.netloc.replace("%5B", "[").replace("%5D", "]")
+        place = f"{parts.scheme}://{hosts}/{path}" if hosts else f"{parts.scheme}:"
+    else:
+        cause = _cause(url, parts.netloc + parts.path, _IN_DIRECTORY) or _other_directory(url, parts, directory)
+        advice = ONE_URL if is_list(url) else "Write file:///var/lib/shop or file:./app-data, or use Path.as_uri()"
+        place = Path(directory).as_uri()
     if cause is None:
         return None
-    if hide_secrets(url) != url:
-        return f"the URL has {cause}, and its whole path names the subspace. {ONE_URL}"
-    names = [unquote(part) for part in path.split("/") if part]
-    escaped = "/".join(quote(name, safe="") if name.strip(".") else name.replace(".", "%2E") for name in names)
-    return (
-        f"the URL has {cause}, and names the subspace {'/'.join(names)!r}. {ONE_URL}. "
-        f"To keep the data of this subspace, write the path as /{escaped}"
-    )
-
-
-def of_directory(url: str, path: str, directory: str) -> str | None:
-    """A warning about a ``file:`` URL, if it needs one. ``path`` is as it was written."""
-    shown = directory if hide_secrets(url) == url else "that its whole path spells"
-    if _may_mean_another(url.partition(":")[2], directory):
-        advice = "name no host, and write %23, %3F or %25 for a #, ? or % of the path, as Path.as_uri() does"
-        return f"the URL names the directory {shown}; {advice}"
-    if cause := _cause(url, path, _IN_DIRECTORY):
-        advice = "Give one URL, as in file:./app-data?timeout=5. To keep this directory, write it with Path.as_uri()"
-        return f"the URL has {cause}, and names the directory {shown}. {advice}"
-    return None
+    exact = f"{place}?{parts.query.strip()}" if parts.query else place
+    way_back = "" if MASK in url else f". If you have stored data with this URL, open it as {exact}"
+    return f"the URL has {cause}. {advice}{way_back}"
 
 
 def _cause(url: str, path: str, patterns: dict[str, str]) -> str | None:
     if is_list(url):
         return "a second URL in it"
+    if re.match(r"[^#]*[^#\s]#", url):
+        return "a '#', which ends a URL; in a name, write %23"
     return next((cause for cause, pattern in patterns.items() if re.search(pattern, path)), None)
 
 
-def _may_mean_another(written: str, directory: str) -> bool:
-    """Whether a path seems to have been put into the URL without escapes, or behind a host."""
-    if re.match(r"//localhost/|[^#]*[^#\s]#", written):
-        return True
-    if re.match(r"[^#?]*(\s#(\S|.*/)|/[^#?]*%2[Ff])", written):  # no usual comment; a slash within a name
-        return True
+def _other_directory(url: str, parts: SplitResult, directory: str) -> str | None:
+    """Whether a path stands behind a host, or seems to have been put into the URL without escapes."""
+    if parts.netloc and not parts.netloc.startswith((".", "~")):
+        return "two slashes before a name, which would lead below the working directory"
+    written = url.partition(":")[2]
+    if re.match(r"[^#?]*\s#(\S|.*/)", written):
+        return "a '#' that begins no usual comment; in a name, write %23"
     literal = re.match(r"[^#?%]*(\s#|[?%])[^/]*", written)
-    return (
-        literal is not None
-        and os.path.lexists(literal[0])
-        and not Path(directory).is_relative_to(Path(literal[0]).absolute())
-    )
+    if not literal or not os.path.lexists(literal[0]) or Path(directory).is_relative_to(Path(literal[0]).absolute()):
+        return None
+    is_exact = url.partition("?")[0] == Path(directory).as_uri() and os.path.lexists(directory)
+    return None if is_exact else "a '#', '?' or '%' of an existing name; write %23, %3F or %25"
