@@ -59,19 +59,18 @@ def test_django_understands_text(caplog):
 @pytest.mark.parametrize(
     ("params", "words"),
     [
-        ({"TIMEOUT": "5m"}, "TIMEOUT must be a number of seconds, not '5m'; it counts as 300"),
-        ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'; it counts as 300"),
-        ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'; it counts as True"),
+        ({"TIMEOUT": "5m"}, "TIMEOUT must be a number of seconds, not '5m'"),
+        ({"OPTIONS": {"MAX_ENTRIES": "lots"}}, "MAX_ENTRIES must be a whole number, not 'lots'"),
+        ({"OPTIONS": {"IGNORE_EXCEPTIONS": "maybe"}}, "must be True or False, not 'maybe'"),
         ({"MAX_BYTES": 1000}, "move it into OPTIONS"),
         ({"OPTION": {"IN_MEMORY": True}}, "write OPTIONS"),
-        ({"REVERSE_KEY_FUNCTION": "nowhere.reverse"}, "REVERSE_KEY_FUNCTION has no effect"),
+        ({"REVERSE_KEY_FUNCTION": "nowhere.reverse"}, "remove the cache's REVERSE_KEY_FUNCTION"),
     ],
 )
-def test_django_warns_once_of_what_sites_already_run_with(params, words, caplog):
-    """Django makes a cache for each thread."""
-    assert [of_django(**params).add("key", 1) for _ in range(2)] == [True, False]
-    (message,) = caplog.messages
-    assert words in message
+def test_django_refuses_a_setting_that_it_would_not_follow(params, words):
+    """No default takes its place."""
+    with pytest.raises(ImproperlyConfigured, match=words):
+        of_django(**params)
 
 
 def test_settings_of_django_redis_are_named_unless_the_option_decides(caplog):
@@ -132,6 +131,7 @@ def test_flask_names_the_settings_of_redis(name, caplog):
         (lambda: of_flask(CACHE_KVORUM_URL=[SECRET]), "CACHE_KVORUM_URL"),
         (lambda: of_flask(CACHE_OPTIONS={"password": "invented-secret"}), "password"),
         (lambda: of_flask(CACHE_THRESHOLD=SECRET), "CACHE_THRESHOLD"),
+        (lambda: of_flask(CACHE_MAX_BYTES=1000), "CACHE_MAX_BYTES"),
     ],
 )
 def test_a_refusal_names_the_setting_and_no_password(make, name):

@@ -39,7 +39,7 @@ def check_leftovers(config: Mapping[str, Any], *, is_url_given: bool) -> None:
     if not has_url and (config.get("CACHE_REDIS_URL") or config.get("CACHE_REDIS_HOST")):
         msg = "kvorum does not read the settings CACHE_REDIS_...: set CACHE_KVORUM_URL, as in kvorum://host/app"
         raise ValueError(msg)
-    _warn_of_misplaced(config)
+    _refuse_misplaced(config)
     leftovers = sorted(name for name, value in config.items() if value and str(name).startswith("CACHE_REDIS_"))
     if leftovers:
         msg = f"kvorum's cache does not read {', '.join(leftovers)}. If the number of Redis's database kept caches "
@@ -47,11 +47,12 @@ def check_leftovers(config: Mapping[str, Any], *, is_url_given: bool) -> None:
         warn_once(msg)
 
 
-def _warn_of_misplaced(config: Mapping[str, Any]) -> None:
+def _refuse_misplaced(config: Mapping[str, Any]) -> None:
     for option in ("in_memory", "max_bytes"):
         for name in (f"CACHE_{option.upper()}", f"CACHE_KVORUM_{option.upper()}"):
             if name in config:
-                warn_once(f"kvorum's cache does not read {name}: put {option!r} into CACHE_OPTIONS")
+                msg = f"kvorum's cache does not read {name}: put {option!r} into CACHE_OPTIONS"
+                raise ValueError(msg)
 
 
 def limits_of(threshold: object, max_bytes: object) -> tuple[float, float]:

@@ -36,7 +36,6 @@ T = TypeVar("T")
 _OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS", "IN_MEMORY")
 _BESIDE_LOCATION: Final = ("TIMEOUT", "KEY_PREFIX", "VERSION", "KEY_FUNCTION")
 _DEFAULT_TIMEOUT_S: Final[float] = 300
-_DEFAULT_MAX_ENTRIES: Final = 300
 
 
 def url_of(location: object) -> str | None:
@@ -69,9 +68,11 @@ def options_of(params: Mapping[str, Any]) -> dict[str, Any]:
         raise ImproperlyConfigured(msg)
     for name in _OPTIONS:
         if name in params:
-            warn_once(f"the cache's {name} has no effect beside LOCATION: move it into OPTIONS")
+            msg = f"the cache's {name} does not belong beside LOCATION: move it into OPTIONS"
+            raise ImproperlyConfigured(msg)
     if "OPTION" in params:
-        warn_once("the cache's OPTION has no effect: write OPTIONS")
+        msg = "write OPTIONS instead of OPTION in the cache's settings"
+        raise ImproperlyConfigured(msg)
     return options
 
 
@@ -89,19 +90,13 @@ def _refuse_misplaced(unknown: list[str]) -> None:
 def limits_of(params: Mapping[str, Any], options: Mapping[str, Any]) -> tuple[float, float]:
     """The budget in entries and in bytes."""
     max_entries = _max_entries(params.get("max_entries", options.get("MAX_ENTRIES")))
-    try:
-        max_bytes = byte_budget("MAX_BYTES", options.get("MAX_BYTES"))
-    except ValueError as problem:
-        raise ImproperlyConfigured(problem) from None
+    max_bytes = _read(byte_budget, "MAX_BYTES", options.get("MAX_BYTES"))
     return budget("MAX_ENTRIES", max_entries), max_bytes
 
 
 def is_in_memory(options: Mapping[str, Any]) -> bool:
     """The option ``IN_MEMORY``."""
-    try:
-        return flag("IN_MEMORY", options.get("IN_MEMORY"))
-    except ValueError as problem:
-        raise ImproperlyConfigured(problem) from None
+    return _read(flag, "IN_MEMORY", options.get("IN_MEMORY"))
 
 
 def has_memory_cache_at(url: str | None) -> bool:
@@ -116,18 +111,18 @@ def _max_entries(given: Any) -> int | None:
         return None
     with contextlib.suppress(ValueError, TypeError, OverflowError):
         given = int(given)  # Django cuts off a fraction
-    number = _read_or_warn(whole_number, "MAX_ENTRIES", given, _DEFAULT_MAX_ENTRIES)
+    number = _read(whole_number, "MAX_ENTRIES", given)
     return number if number > 0 else None
 
 
 def timeout_of(params: Mapping[str, Any]) -> float | None:
-    """The default timeout; None is no timeout. As in Django, a time with a unit counts as the default."""
+    """The default timeout; None is no timeout."""
     given = params.get("timeout", params.get("TIMEOUT", _DEFAULT_TIMEOUT_S))
     if means_none(given):
         return None
     if is_unset(given):
         return _DEFAULT_TIMEOUT_S
-    return _read_or_warn(plain_seconds, "TIMEOUT", given, _DEFAULT_TIMEOUT_S)
+    return _read(plain_seconds, "TIMEOUT", given)
 
 
 def version_of(params: Mapping[str, Any]) -> Any:
@@ -147,8 +142,8 @@ def reverse_key_of(params: Mapping[str, Any]) -> Callable[[str], str] | None:
     try:
         return cast("Callable[[str], str]", import_string(given))
     except ImportError as problem:
-        warn_once(f"the cache's REVERSE_KEY_FUNCTION has no effect: {problem}")
-        return None
+        msg = f"correct or remove the cache's REVERSE_KEY_FUNCTION: {problem}"
+        raise ImproperlyConfigured(msg) from None
 
 
 def ignores_outages(options: Mapping[str, Any]) -> bool:
@@ -158,7 +153,7 @@ def ignores_outages(options: Mapping[str, Any]) -> bool:
             "kvorum's cache does not read DJANGO_REDIS_LOG_IGNORED_EXCEPTIONS: the logger kvorum tells of outages"
         )
     if "IGNORE_EXCEPTIONS" in options:
-        return _read_or_warn(flag, "IGNORE_EXCEPTIONS", options["IGNORE_EXCEPTIONS"], otherwise=True)
+        return _read(flag, "IGNORE_EXCEPTIONS", options["IGNORE_EXCEPTIONS"])
     if _is_left_over("DJANGO_REDIS_IGNORE_EXCEPTIONS"):
         msg = "kvorum's cache does not read DJANGO_REDIS_IGNORE_EXCEPTIONS, so it raises in an outage: "
         msg += "set IGNORE_EXCEPTIONS to True or False in the cache's OPTIONS"
@@ -170,9 +165,9 @@ def _is_left_over(name: str) -> bool:
     return bool(settings.configured and getattr(settings, name, False))
 
 
-def _read_or_warn(read: Callable[[str, object], T], name: str, given: object, otherwise: T) -> T:
+def _read(read: Callable[[str, object], T], name: str, given: object) -> T:
     try:
         return read(name, given)
     except ValueError as problem:
-        warn_once(f"the cache's {problem}; it counts as {otherwise}")
-        return otherwise
+        msg = f"the cache's {problem}"
+        raise ImproperlyConfigured(msg) from None
