@@ -2,14 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
+from kvorum.cli._lookups import connector_after_lookups, is_unanswered
 from kvorum.cli.http_ports import HTTP_PORT_DISTANCE
-from kvorum.cli.output import read_endpoints, usage_error
+from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.cli.target import Target
 from kvorum.config.compat import like_first_release
-from kvorum_client import CertificateRefusedError, KvorumClient, NodeStatus, PermissionDeniedError, Tls, split_endpoint
+from kvorum_client import (
+    CertificateRefusedError,
+    KvorumClient,
+    NodeStatus,
+    PermissionDeniedError,
+    ReadTimeoutError,
+    Tls,
+    split_endpoint,
+)
 from kvorum_client._connections.connection import TurnedAwayError
 
 if TYPE_CHECKING:
@@ -96,10 +106,32 @@ class Asked:
 
 async def ask(target: Target, endpoints: list[str]) -> dict[str, NodeStatus | KvorumError]:
     """The status of each node, or why it did not answer; all are asked at the same time."""
+    connector = await connector_after_lookups(endpoints, target.tls)
     async with KvorumClient(
-        endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, tls=target.tls, token=target.token
+        endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, connector=connector, tls=target.tls, token=target.token
     ) as client:
         return await client.status_all()
+
+
+def running_nodes(target: Target, endpoints: list[str]) -> dict[str, NodeStatus]:
+    """For a command that must not work beside a running node. It ends if a node may run, and gives no status."""
+    answers = asyncio.run(ask(target, endpoints)) if endpoints else {}
+    for endpoint, answer in answers.items():
+        if not isinstance(answer, NodeStatus) and _may_run(answer):
+            fail_in_doubt(endpoint, answer)
+    return {endpoint: answer for endpoint, answer in answers.items() if isinstance(answer, NodeStatus)}
+
+
+def _may_run(problem: KvorumError) -> bool:
+    """Only an address that takes no connection, or a name that does not exist, counts as stopped."""
+    cause = problem.__cause__
+    is_there = isinstance(problem, (*REFUSALS, ReadTimeoutError)) or isinstance(cause, TurnedAwayError)
+    return is_there or is_unanswered(cause)
+
+
+def fail_in_doubt(place: str, problem: Exception) -> NoReturn:
+    """End such a command."""
+    fail(f"cannot tell whether a node still runs at {place}: {problem}. Try again, or add --force if none does")
 
 
 def newest_view(answers: Iterable[NodeStatus | KvorumError]) -> NodeStatus | None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sys
 from functools import partial
@@ -12,13 +11,12 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.nodes import ask
+from kvorum.cli.nodes import running_nodes
 from kvorum.cli.output import fail, print_json
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.config._member_list import effective_endpoint
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -101,10 +99,9 @@ def _nodes_here(config: Path | None, node_id: int | None, db_path: Path | None) 
 
 def _must_be_stopped(target: Target, moving: Sequence[Member]) -> None:
     """Refuse while the cluster runs at its old addresses: this directory is a copy, or would be cut off."""
-    for endpoint, answer in asyncio.run(ask(target, [member.client_endpoint for member in moving])).items():
-        if isinstance(answer, NodeStatus):
-            fail(
-                f"node {answer.node_id} still answers at the old address {endpoint}: stop all nodes first. To move "
-                "one node of a running cluster, use kvorum member replace; to make a second cluster from copied "
-                "volumes, kvorum snapshot restore. If the node there belongs to another cluster, add --force"
-            )
+    for endpoint, answer in running_nodes(target, [member.client_endpoint for member in moving]).items():
+        fail(
+            f"node {answer.node_id} still answers at the old address {endpoint}: stop all nodes first. To move "
+            "one node of a running cluster, use kvorum member replace; to make a second cluster from copied "
+            "volumes, kvorum snapshot restore. If the node there belongs to another cluster, add --force"
+        )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import socket
 import sys
@@ -20,8 +19,9 @@ from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.source import NoBackupError, find_backup
+from kvorum.cli._lookups import is_unanswered
 from kvorum.cli.declare import command
-from kvorum.cli.nodes import ask
+from kvorum.cli.nodes import fail_in_doubt, running_nodes
 from kvorum.cli.output import fail, note, print_json, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_summary
@@ -32,7 +32,6 @@ from kvorum.config.moment import END, is_end, read_time_ms, show_time
 from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
-from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -147,7 +146,7 @@ def list_snapshots(
 ) -> None:
     """List the backups in PREFIX/, oldest first. The backups are not read."""
     with one_line_if_it_fails():
-        folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud_credentials)
+        folder, _ = locate(prefix.removesuffix("/") + "/", cloud_credentials=cloud_credentials)
         print_list(Listing(folder), target.output)
 
 
@@ -356,10 +355,9 @@ def _must_be_free(directory: Path) -> None:
 
 def _must_be_alone(target: Target, settings: Settings) -> None:
     """Refuse if another listed node serves a cluster: clients would use both, and writes would seem to be lost."""
-    others = _other_nodes(settings)
-    for endpoint, answer in asyncio.run(ask(target, others)).items() if others else ():
+    for endpoint, answer in running_nodes(target, _other_nodes(settings)).items():
         # Empty nodes, which wait to be added, are at most in the birth term.
-        if isinstance(answer, NodeStatus) and answer.term > BIRTH_TERM:
+        if answer.term > BIRTH_TERM:
             fail(
                 f"node {answer.node_id} at {endpoint} serves another cluster: a restored node beside it would make two "
                 "clusters behind one list of endpoints. Stop the old nodes and move their data directories aside "
@@ -375,8 +373,8 @@ def _other_nodes(settings: Settings) -> list[str]:
     try:
         found = socket.getaddrinfo(f"{pod.service_host}.", pod.client_port, type=socket.SOCK_STREAM)
     except OSError as problem:
-        text = f"cannot look for pods that still serve ({pod.service_host}: {problem}); see that none of them does"
-        print(f"kvorum: {text}", file=sys.stderr)
+        if is_unanswered(problem):
+            fail_in_doubt(pod.service_host, problem)
         return []
     return [join_endpoint(str(address[0]), pod.client_port) for *_, address in found if address[0] != pod.ip]
 
