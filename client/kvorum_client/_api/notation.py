@@ -44,7 +44,7 @@ def _element(node: ast.expr) -> Any:
 
 def show_key(key: Key) -> str:
     """Inverse of `read_key`, on one line."""
-    if isinstance(key, str) and key.isprintable() and not key.startswith("("):
+    if isinstance(key, str) and key and key.isprintable() and not key.startswith("("):
         return key
     return repr(key if type(key) is tuple else (key,))
 

@@ -239,7 +239,7 @@ def _check_subspace(where: str) -> None:
         if stray := stray_in(part):
             usage_error(f"{part!r} has {stray}: remove that, or write it as in a URL, such as %20 for a space")
     if re.search("[,;]", where):
-        note(f"a grant takes no list: this one is for the single subspace {where!r}")
+        usage_error("a grant takes no list: give one for each subspace. In a name, write %2C for , and %3B for ;")
 
 
 def _show(target: Target) -> None:

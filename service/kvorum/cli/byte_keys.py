@@ -44,7 +44,6 @@ class Keys:
     INDENT: int | None = None
     """Of the pairs of a range in JSON; None: each is one line."""
     WHAT_TO_DELETE = "give one of KEY, --prefix PREFIX and --range BEGIN END"
-    ALL_KEYS = "--range with both ends"
     NO_KEY_HAD_PREFIX = "no key had this prefix; keys of Python programs need --url"
 
     def __init__(self, target: Target, family: str | None = None, encoding: Encoding = Encoding.TEXT) -> None:

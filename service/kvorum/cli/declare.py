@@ -10,7 +10,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
-from kvorum.cli._unmeant_targets import check_targets
+from kvorum.cli._typed_words import refuse_empty_values, refuse_hidden_help
 from kvorum.cli.output import run_async
 
 
@@ -22,6 +22,19 @@ def _plain_flags(parameters: list[Any]) -> list[Any]:
     return parameters
 
 
+def typed_in(parser: Any, ctx: Any, args: list[str]) -> dict[str, Any]:
+    """The texts of a command line by parameter, before typer turns an empty path into the working directory."""
+    typed: dict[str, Any] = parser.make_parser(ctx).parse_args(list(args))[0]
+    return typed
+
+
+def _check(parser: Any, ctx: Any, args: list[str]) -> None:
+    if not ctx.resilient_parsing:  # else a shell asks for completions
+        typed = typed_in(parser, ctx, args)
+        refuse_hidden_help(args, typed)
+        refuse_empty_values(parser.params, typed)
+
+
 class Parser(TyperCommand):
     """The parser of a command."""
 
@@ -30,12 +43,9 @@ class Parser(TyperCommand):
         return _plain_flags(super().get_params(ctx))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Also check the values as they were typed: typer turns an empty path into the working directory."""
-        rest = super().parse_args(ctx, list(args))
-        if not ctx.resilient_parsing:  # else a shell asks for completions
-            values, _, _ = self.make_parser(ctx).parse_args(list(args))
-            check_targets(self.name or "", self.params, values)
-        return rest
+        """First check the words as they were typed."""
+        _check(self, ctx, args)
+        return super().parse_args(ctx, args)
 
 
 class Group(TyperGroup):
@@ -44,6 +54,11 @@ class Group(TyperGroup):
     def get_params(self, ctx: Any) -> list[Any]:
         """All parameters, including ``--help``."""
         return _plain_flags(super().get_params(ctx))
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """First check the words as they were typed."""
+        _check(self, ctx, args)
+        return super().parse_args(ctx, args)
 
 
 class Shared(NamedTuple):

@@ -51,7 +51,7 @@ def _notation(context: typer.Context, family: str | None, hexadecimal: bool, bas
         encoding = Encoding.HEX if hexadecimal else Encoding.BASE64 if base64 else Encoding.TEXT
         return (FirstReleaseKeys if like_first_release() else Keys)(target, family, encoding)
     if hexadecimal or base64 or family is not None:
-        usage_error("--hex, --base64 and --family are for keys in bytes: leave them out with --url")
+        usage_error("--hex, --base64 and --family are for keys in bytes: leave them out, or use --endpoints")
     from kvorum.cli.program_keys import ProgramKeys
 
     return ProgramKeys(target)
@@ -144,8 +144,6 @@ async def delete(
     prefix = _one_prefix(prefix, text_prefix)
     if [key, prefix, span].count(None) != 2:
         usage_error(keys.WHAT_TO_DELETE)
-    if prefix == "":
-        usage_error(f"an empty --prefix would delete every key; give {keys.ALL_KEYS} if you mean that")
     if key is None:
         await keys.clear(prefix, span, is_text=text_prefix is not None)
         return

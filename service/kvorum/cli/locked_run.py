@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from kvorum.cli._times import as_time
-from kvorum.cli.declare import Parser, command
+from kvorum.cli.declare import Parser, command, typed_in
 from kvorum.cli.notation import read_key
 from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
 from kvorum.cli.target import Target, target_from, url_option
@@ -58,17 +58,18 @@ class LockCommand(Parser):
         if ctx.resilient_parsing:  # a shell asks for completions
             return super().parse_args(ctx, args)
         command = args[args.index("--") + 1 :] if "--" in args else None
-        if command is None and set(ctx.help_option_names).isdisjoint(args):
+        asks_for_help = not set(ctx.help_option_names).isdisjoint(args)
+        if command is None and (not asks_for_help or typed_in(self, ctx, args).get("command")):
             usage_error(f"write -- before the command: {FORM}")
-        rest = super().parse_args(ctx, args)
-        if list(ctx.params["command"]) != command or not ctx.params["name"]:
+        typed = typed_in(self, ctx, args)
+        if command is not None and (list(typed.get("command") or ()) != command or not typed.get("name")):
             usage_error(f"write one name, which is not empty, before --: {FORM}")
-        return rest
+        return super().parse_args(ctx, args)
 
 
 @command(
     "lock",
-    target_from(url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")),
+    target_from(url_option("The database, as for kvorum.connect.", required=True)),
     LockCommand,
 )
 def lock(

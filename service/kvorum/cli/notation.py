@@ -7,12 +7,14 @@ What needs no quotes has none, and everything that is shown can be given back as
 from __future__ import annotations
 
 import json
+import math
 import re
 from typing import Any, Final, NoReturn
 
+from kvorum.cli.byte_keys import STDIN
 from kvorum_client._api.notation import read_key, show_key
 
-__all__ = ["read_json", "read_key", "show_json", "show_key"]
+__all__ = ["read_json", "read_key", "show_json", "show_key", "without_line_end"]
 
 _LIKE_JSON: Final = re.compile(
     r"""
@@ -30,10 +32,10 @@ def read_json(text: str) -> Any:
     Take a text for JSON if it is some, and else for a string.
 
     Raises:
-        ValueError: It begins like JSON and is none.
+        ValueError: It begins like JSON and is none, or is a number or constant that would not come back as typed.
     """
     try:
-        return json.loads(text, parse_constant=_refuse)
+        value = json.loads(text, parse_constant=_refuse)
     except (ValueError, RecursionError) as problem:
         if _LIKE_JSON.match(text):
             at = f", at {text[problem.pos :][:12]!a}" if isinstance(problem, json.JSONDecodeError) else ""
@@ -43,11 +45,22 @@ def read_json(text: str) -> Any:
             )
             raise ValueError(msg) from None
         return text
+    if isinstance(value, int | float) and (shown := json.dumps(value)) != text:
+        as_number = f"Write {shown} for that value, or" if abs(value) != math.inf else "Write"
+        msg = f"{text[:40]!r} would come back as {shown}. {as_number} '{json.dumps(text[:40])}' for the string"
+        raise ValueError(msg)
+    return value
+
+
+def without_line_end(text: str) -> str:
+    """A single line, as ``kvorum get`` and ``echo`` print it, loses its line break. A longer text stays whole."""
+    line = re.fullmatch(r"([^\r\n]*)\r?\n", text)
+    return line[1] if line else text
 
 
 def show_json(value: Any) -> str:
     """Inverse of `read_json`, on one line."""
-    if isinstance(value, str) and value.isprintable() and not _LIKE_JSON.match(value):
+    if isinstance(value, str) and value.isprintable() and value != STDIN and not _LIKE_JSON.match(value):
         try:
             json.loads(value, parse_constant=_refuse)
         except ValueError:

@@ -7,12 +7,13 @@ from __future__ import annotations
 import codecs
 import json
 import os
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from kvorum.cli.byte_keys import STDIN, Keys, read_stdin
-from kvorum.cli.notation import read_json, read_key, show_json, show_key
+from kvorum.cli.notation import read_json, read_key, show_json, show_key, without_line_end
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, for_json
@@ -37,7 +38,6 @@ class ProgramKeys(Keys):
     """Keys are tuples below the path of the URL. Values are decoded one by one, so that a bad one ends no list."""
 
     WHAT_TO_DELETE = "with --url, give KEY or --prefix START or --text-prefix TEXT"
-    ALL_KEYS = "--prefix '()'"
     NO_KEY_HAD_PREFIX = (
         "no key had this prefix; check the URL's path. --prefix cart finds ('cart', 1), and --text-prefix user: finds "
         "'user:1'"
@@ -54,6 +54,8 @@ class ProgramKeys(Keys):
             usage_error(str(problem))
         self._as_json = self._values in ("json", "cbor")
         """Whether values are typed and shown as JSON."""
+        self._ends_line = self._as_json or (self._values == "str" and sys.stdout.isatty())
+        """Other values have no quotes, so a line break after them would become part of a copy."""
 
     @asynccontextmanager
     async def database(self, consistency: str | None = None, *, lasts: bool = False) -> AsyncIterator[AsyncDatabase]:
@@ -75,7 +77,8 @@ class ProgramKeys(Keys):
             usage_error(str(problem))
 
     def read_value(self, text: str) -> Any:
-        data = read_stdin() if text == STDIN else os.fsencode(text)
+        is_piped = text == STDIN
+        data = read_stdin() if is_piped else os.fsencode(text)
         if self._values == "bytes":
             return data
         try:
@@ -83,7 +86,9 @@ class ProgramKeys(Keys):
             marked = data.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
             is_file = marked or (self._as_json and data.lstrip(b"\0").startswith((b"{", b"[")))
             text = decode_text(data) if is_file else data.decode()
-            return read_json(text) if self._as_json else text
+            if not self._as_json:
+                return text
+            return read_json(without_line_end(text) if is_piped else text)
         except UnicodeDecodeError as problem:
             usage_error(
                 f"the value is not UTF-8, at byte {problem.start}: save it as that, or add values=bytes to the URL"
@@ -143,7 +148,7 @@ class ProgramKeys(Keys):
         if self.target.json:
             print_json(self.document(key, value=value) | {"found": value is not None})
         elif value is not None:
-            write_bytes(self._text(value) + (b"" if isinstance(value, bytes) else b"\n"))
+            write_bytes(self._text(value) + (b"\n" if self._ends_line else b""))
         else:
             note("no such key")
 

@@ -39,12 +39,11 @@ Name = Annotated[str, typer.Argument(help="The name of the queue.")]
 Ids = Annotated[list[str] | None, typer.Argument(help="The ids of dead letters, as kvorum queue dead prints them.")]
 All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
 Celery = Annotated[bool, typer.Option("--celery", help="Use Celery's queues. The URL is that of the broker.")]
-_URL: Final = url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")
+_URL: Final = url_option("The database, as for kvorum.connect.", required=True)
 
 
 def _keys(context: typer.Context, url: str, **options: Any) -> ProgramKeys:
-    """Celery's settings name a directory with a prefix."""
-    return ProgramKeys(Target.of(context, url.removeprefix("kvorum+"), **options))
+    return ProgramKeys(Target.of(context, url, **options))
 
 
 BY_URL: Final = Shared(_keys, (_URL, OUTPUT))

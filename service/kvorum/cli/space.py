@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-import typer
-
 from kvorum.cli._selectors import selector
-from kvorum.cli.declare import Shared, command
+from kvorum.cli.declare import command
 from kvorum.cli.output import fail, note, print_json, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.progress import progress
 from kvorum.cli.queues import WRONG_PATH
-from kvorum.cli.target import ENDPOINTS, OUTPUT, Target, url_option
+from kvorum.cli.target import ENDPOINTS, OUTPUT, Target, target_from, url_option
 from kvorum.console import usage
 from kvorum.console.tree import Folder
 from kvorum_client import PermissionDeniedError
@@ -25,12 +23,7 @@ if TYPE_CHECKING:
 _URL: Final = url_option("Count the keys below the path of this URL. Default: all keys of the nodes in --endpoints.")
 
 
-def _target(context: typer.Context, url: str | None, **options: object) -> Target:
-    """Celery's settings name a directory with a prefix."""
-    return Target.of(context, url and url.removeprefix("kvorum+"), **options)
-
-
-@command("space", Shared(_target, (_URL, ENDPOINTS, OUTPUT)))
+@command("space", target_from(_URL, ENDPOINTS, OUTPUT))
 async def space(target: Target) -> None:
     """
     Show what takes the space: results, queues, dead letters, sessions, caches, messages, locks and other keys.

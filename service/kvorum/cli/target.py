@@ -6,15 +6,16 @@ import os
 from dataclasses import dataclass, field, replace
 from inspect import Parameter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import typer
 
 from kvorum.admin.client import AdminClient
 from kvorum.cli._times import as_time
+from kvorum.cli._typed_words import refuse_empty_variable
 from kvorum.cli.declare import Shared, option
 from kvorum.cli.http_ports import http_endpoints
-from kvorum.cli.output import OutputFormat, fail, note, print_json, read_endpoints, say_waiting, usage_error
+from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
 from kvorum.config.text import clean_path
 from kvorum_client import KvorumClient, Tls, Token
 
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
 
 LOCALHOST: Final = "localhost:9090"
 TIMEOUT_S: Final = 15.0
+_INSTEAD_OF_URL: Final = frozenset({"endpoints", "backup", "from_directory"})
+"""The options that say where a command gets its data, as a URL does."""
 
 
 @dataclass(frozen=True)
@@ -45,37 +48,38 @@ class Target:
 
     @classmethod
     def of(cls, context: typer.Context, url: str | None = None, **options: Any) -> Target:
-        """A URL wins over ``--endpoints`` and the environment; these give only what it leaves out."""
-        files = tls_of_environment()
-        typed = {name for name in options if getattr(context.get_parameter_source(name), "name", "") == "COMMANDLINE"}
+        """A flag wins over every variable. A URL wins over the variables of certificates and tokens."""
+        typed = {name for name in context.params if _source(context, name) == "COMMANDLINE"}
         options["is_timeout_given"] = "timeout" in typed
+        if "url" in typed and "endpoints" in typed:
+            usage_error("give --url or --endpoints, not both")
+        uses_variables = "url" in context.params and typed.isdisjoint({"url", *_INSTEAD_OF_URL})
+        if uses_variables:
+            refuse_empty_variable("KVORUM_URL")
+            if "endpoints" in options and url is None:
+                refuse_empty_variable("KVORUM_ENDPOINTS")
+        elif "url" not in typed:
+            url = None
+        has_endpoints = uses_variables and _source(context, "endpoints") == "ENVIRONMENT"
+        if "http_endpoints" not in typed and not has_endpoints and (url is not None or not uses_variables):
+            options["http_endpoints"] = None  # those of the environment belong to its endpoints
         if url is None:
-            if "endpoints" in options and os.environ.get("KVORUM_URL"):
-                note('KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"')
+            files = tls_of_environment()
             return cls(**options, tls=files if files.ca_file else None)
 
-        from kvorum_client.database._aio.url import parse
-
-        try:
-            address = parse(url)
-        except ValueError as problem:
-            usage_error(str(problem))
-        if "http_endpoints" in options and not address.endpoints:
-            hint = "; give its directory node_0 with --from-directory" if "from_directory" in context.params else ""
-            usage_error(f"this command asks a cluster, and the URL names a database without a server{hint}")
-        if "endpoints" in typed:
-            note("--endpoints is ignored beside --url")
-        options["endpoints"] = ",".join(address.endpoints)
-        if "http_endpoints" not in typed:
-            options["http_endpoints"] = None  # those of the environment belong to its endpoints
+        address = _address(url)
+        if "http_endpoints" in context.params and not address.endpoints:
+            _refuse_directory(context)
+        if not has_endpoints:
+            options["endpoints"] = ",".join(address.endpoints)
+        elif set(address.endpoints).isdisjoint(read_endpoints(options["endpoints"])):
+            usage_error("KVORUM_URL and KVORUM_ENDPOINTS name different nodes. Unset one, or give --url or --endpoints")
         if "timeout" not in typed and address.timeout_s != TIMEOUT_S:
             options.update(timeout=address.timeout_s, is_timeout_given=True)
         if address.token_file:
             options["token"] = Token(file=address.token_file)
-        if address.tls is not None:
-            own = files if address.tls.cert_file is None else address.tls
-            options["tls"] = Tls(address.tls.ca_file or files.ca_file, own.cert_file, own.key_file)
-        address = replace(address, tls=options.get("tls"), timeout_s=options.get("timeout", TIMEOUT_S))
+        options["tls"] = _tls(address, context.find_root().params)
+        address = replace(address, tls=options["tls"], timeout_s=options.get("timeout", TIMEOUT_S))
         return cls(**options, address=address)
 
     @property
@@ -112,16 +116,47 @@ class Target:
         print_json(document) if self.json else print(text)
 
 
+def _source(context: typer.Context, name: str) -> str:
+    return getattr(context.get_parameter_source(name), "name", "")
+
+
+def _address(url: str) -> Address:
+    """Celery's settings name a directory with a prefix."""
+    from kvorum_client.database._aio.url import parse
+
+    try:
+        return parse(url.removeprefix("kvorum+"))
+    except ValueError as problem:
+        usage_error(str(problem))
+
+
+def _refuse_directory(context: typer.Context) -> NoReturn:
+    instead = "its directory node_0 with --from-directory" if "from_directory" in context.params else "--endpoints"
+    usage_error(f"this command asks a cluster, and the URL names a database without a server; give {instead}")
+
+
+def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:
+    """The files of ``--ca-file`` and its like, else those of the URL, else those of the environment."""
+    if address.tls is None:
+        if address.endpoints and flags.get("ca_file"):
+            usage_error("--ca-file asks for TLS, but the URL has none. Write kvorums:// there, or give --endpoints")
+        return None
+    files = tls_of_environment()
+    trusted = files if flags.get("ca_file") or address.tls.ca_file is None else address.tls
+    own = files if flags.get("cert_file") or address.tls.cert_file is None else address.tls
+    return Tls(trusted.ca_file, own.cert_file, own.key_file)
+
+
 def tls_of_environment() -> Tls:
     """The files that nodes read too; ``--ca-file`` and its like set these variables."""
     found = (os.environ.get(f"KVORUM_TLS__{name}_FILE", "") for name in ("CA", "CERT", "KEY"))
     return Tls(*(clean_path(each) or None for each in found))
 
 
-def url_option(text: str, *, required: bool = False, envvar: str | None = None) -> Parameter:
+def url_option(text: str, *, required: bool = False) -> Parameter:
     """``--url`` with this help."""
     kind, default = (str, Parameter.empty) if required else (str | None, None)
-    return option("url", kind, default, "--url", "-u", metavar="URL", envvar=envvar, help=text)
+    return option("url", kind, default, "--url", "-u", metavar="URL", envvar="KVORUM_URL", help=text)
 
 
 def timeout_option(default: float, text: str, most: float | None = 600.0) -> Parameter:

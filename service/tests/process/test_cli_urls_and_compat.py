@@ -48,11 +48,11 @@ def test_url_gives_nodes_certificates_and_token(node, tmp_path):
 
 
 @pytest.mark.parametrize("command", ["status", "range", "lease list", "leader show"])
-def test_command_says_that_it_ignores_the_variable(node, command):
-    """On stderr, and without the URL, which may hold a secret."""
-    done = run(*command.split(), "-e", node.endpoint, KVORUM_URL="kvorum://elsewhere/app")
-    assert done.exit_code == 0
-    assert done.stderr == 'kvorum: KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"\n'
+def test_command_uses_the_variable_unless_a_flag_names_a_node(node, command):
+    """And says nothing about it."""
+    by_variable = run(*command.split(), KVORUM_URL=f"kvorum://{node.endpoint}/nothing")
+    by_flag = run(*command.split(), "-e", node.endpoint, KVORUM_URL="no URL", KVORUM_HTTP_ENDPOINTS="no endpoint")
+    assert [(done.exit_code, done.stderr) for done in (by_variable, by_flag)] == [(0, "")] * 2
 
 
 def test_key_outside_of_every_program_ends_no_list(node):

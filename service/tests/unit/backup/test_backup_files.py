@@ -101,7 +101,7 @@ def test_each_recipient_opens_a_backup(encoding, directory, tmp_path) -> None:
         ("status {d}", 2, "with / at its end"),
         ("list {d}/missing", 1, "cannot be read: No such file"),
         ("save {d}/ --encrypt-to {secret}", 2, "a secret key is no recipient"),
-        ("save {d}/ --encrypt-to=", 2, "'' is no recipient"),
+        ("save {d}/ --encrypt-to=", 2, "--encrypt-to is empty"),
         ("save {d}/one.age", 2, "add --encrypt-to"),
         ("save {d}/one --keep 3", 2, "need a directory or prefix"),
         ("save {d}/ --keep-for 30", 2, "for example 30d"),

@@ -40,6 +40,20 @@ def test_json_file_is_json_in_any_encoding(tmp_path):
         assert list(db.items()) == [(encoding, {"to": "Zoë"}) for encoding in encodings]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("codec", ["json", "cbor", "str"])
+def test_piped_copy_has_the_same_value(codec, tmp_path):
+    """A file of several lines keeps its last line break."""
+    url = f"file:{tmp_path}?values={codec}"
+    with kvorum.connect(url) as db:
+        for value in ("db.example", "", "-", " a ", "line\n", "two\nlines", "5", "1.10"):
+            db.set("old", value)
+            assert run("set", "-u", url, "new", "-", stdin=run("get", "-u", url, "old").stdout_bytes).exit_code == 0
+            assert db.get("new") == value
+        run("set", "-u", url, "file", "-", stdin="a\nb\n")
+        assert db.get("file") == "a\nb\n"
+
+
 @pytest.mark.parametrize(
     "text",
     ['\n{"a": 1,}', '// note\n{"a": 1}', "/* a\nb */ [1]", "'{\"a\": 1}'", " {“a”: 1}", '```json\n{"a": 1}\n```'],
@@ -86,6 +100,7 @@ def test_bad_value_is_named_and_ends_no_list(tmp_path):
         ('"shop"', "'\"' at its end"),
         ("\ufeffshop", "'\\ufeff' at its beginning"),
         ("shop # web", "a comment"),
+        ("shop,blog", "takes no list"),
         ("shop?timeout=5", "leave out the options of the URL: shop"),
     ],
 )

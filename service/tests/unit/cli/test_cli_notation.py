@@ -44,12 +44,21 @@ def test_every_key_that_is_shown_can_be_given_back(key):
 
 @pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
-@given(values | st.sampled_from(["5", "true", "null", "NaN", "[", '"', "{x}", "a b"]))
+@given(values | st.sampled_from(["5", "true", "null", "NaN", "[", '"', "{x}", "a b", "-", "1.10"]))
 def test_every_value_that_is_shown_can_be_given_back(value):
     """Numbers stay numbers, and strings that look like them stay strings."""
     shown = show_json(value)
     assert json.dumps(read_json(shown)) == json.dumps(value)
     assert "\n" not in shown
+    assert shown != "-"
+
+
+@pytest.mark.parametrize("text", ["1234e56", "1.10", "1e400", "-0", "1E5", " 5", "true ", "0.12345678901234567890"])
+def test_number_that_would_not_come_back_as_typed_is_refused(text):
+    """The refusal has the spelling of the string."""
+    with pytest.raises(ValueError, match="would come back as") as refused:
+        read_json(text)
+    assert read_json(str(refused.value).split("'")[-2]) == text
 
 
 @pytest.mark.parametrize("text", ["(", "(user, 42)", "(1,) or 2", "(" * 10_000, "(open('x'),)", "(UUID('x'),)"])

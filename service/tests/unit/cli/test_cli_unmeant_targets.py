@@ -1,4 +1,4 @@
-"""What commands do with an empty option, which a shell passes for a variable that is not set."""
+"""A command acts where it was told to: empty values, -h among other words, and flags beside variables."""
 
 from __future__ import annotations
 
@@ -10,83 +10,168 @@ from typer.testing import CliRunner
 
 import kvorum
 from kvorum.cli.commands import app
+from kvorum.cli.http_ports import http_endpoints
+from kvorum.cli.target import Target
 
 
-def parse(line):
-    """Read a command line, without running the command."""
-    parser, words = get_command(app), shlex.split(line)
-    while hasattr(parser, "commands"):
-        parser = parser.commands[words.pop(0)]
-    parser.make_context(parser.name, words, **app.info.context_settings)  # the parser keeps its first names of --help
+def run(line, **environment):
+    return CliRunner().invoke(app, shlex.split(line), env=environment)
+
+
+@pytest.fixture
+def target_of(monkeypatch):
+    """What a command would talk to. The command ends before it asks a node."""
+    for name in ("CA", "CERT", "KEY"):
+        monkeypatch.setenv(f"KVORUM_TLS__{name}_FILE", "")  # the flags set these
+
+    def read(line, **environment):
+        found = []
+
+        def stop(target):
+            found.append(target)
+            raise SystemExit
+
+        monkeypatch.setattr(Target, "__init__", lambda target, **fields: (made(target, **fields), stop(target)))
+        ended = run(line, **environment)
+        return found[0] if found else ended.stderr
+
+    made = Target.__init__
+    return read
+
+
+def commands(parser, words=()):
+    if not hasattr(parser, "commands"):
+        yield words, parser
+    for name, inner in getattr(parser, "commands", {}).items():
+        yield from commands(inner, (*words, name))
+
+
+def test_every_option_of_every_command_refuses_an_empty_value(capsys):
+    """Also those that are added later. Only the line is read; no command runs."""
+    tried = 0
+    for words, parser in commands(get_command(app)):
+        for option in (each for each in parser.params if each.param_type_name == "option" and not each.is_flag):
+            line = [option.opts[0], *[""] * option.nargs, *(["name", "--", "true"] if words == ("lock",) else [])]
+            with pytest.raises(SystemExit, match="2"):
+                parser.make_context(parser.name, line, **app.info.context_settings)
+            assert f"{option.opts[0]} is empty" in capsys.readouterr().err, words
+            tried += 1
+    assert tried > 200
+
+
+@pytest.mark.parametrize(
+    ("line", "said"),
+    [
+        ("--ca-file '' version", "--ca-file is empty"),
+        ("console ''", "URL is empty"),
+        ("wal inspect ''", "DIRECTORY is empty"),
+        ("snapshot list ''", "PREFIX is empty"),
+        ("delete --range '' z", "--range is empty"),
+        ("space --url kvorum+", "an empty one"),
+        ("import f --url memory: --subspace /", "has no name"),
+    ],
+)
+def test_empty_place_is_refused(line, said):
+    """KVORUM_URL does not take its place."""
+    refused = run(line, KVORUM_URL="memory:")
+    assert (refused.exit_code, said in refused.stderr) == (2, True), refused.stderr
+
+
+@pytest.mark.parametrize(
+    ("line", "variable"),
+    [
+        ("set a b", "KVORUM_URL"),
+        ("member remove 1", "KVORUM_ENDPOINTS"),
+        ("snapshot save b/ --from-directory d", "KVORUM_ENCRYPT_TO"),
+        ("archive b -e 127.0.0.1:1", "KVORUM_ENCRYPT_TO"),
+    ],
+)
+def test_empty_variable_is_refused(line, variable, tmp_path, monkeypatch):
+    """Its default would be another database, or no encryption."""
+    monkeypatch.chdir(tmp_path)
+    refused = run(line, **{variable: ""})
+    assert (refused.exit_code, refused.stderr) == (2, f"kvorum: {variable} is empty. Give it a value, or unset it\n")
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "lock nightly pg_dump -h db",
+        "lock nightly pg_dump --help",
+        "lock nightly git log -h -- file",
+        "lock nightly -h db -- true",
+        "set -h db key value",
+        "set option -h",
+        "-h db set key value",
+        "tasks -h db purge default waiting",
+    ],
+)
+def test_help_does_not_take_the_place_of_a_command(line):
+    """A script would see exit code 0."""
+    refused = run(line, KVORUM_URL="memory:")
+    assert (refused.exit_code, refused.stdout) == (2, "")
+
+
+@pytest.mark.parametrize("line", ["-h", "lock -h", "lock nightly --help", "set key --help", "tasks purge -h"])
+def test_help_is_given_to_whoever_asks_for_it(line):
+    """With -h alone, or with --help."""
+    shown = run(line)
+    assert (shown.exit_code, "Usage" in shown.stdout) == (0, True)
+
+
+LIVE = {"KVORUM_ENDPOINTS": "live:9090", "KVORUM_HTTP_ENDPOINTS": "live:80"}
+
+
+@pytest.mark.parametrize(
+    ("options", "environment", "http"),
+    [
+        ("", LIVE, "live:80"),
+        ("", {"KVORUM_HTTP_ENDPOINTS": "live:80"}, "live:80"),
+        ("", LIVE | {"KVORUM_URL": "kvorum://live,other/shop"}, "live:80"),
+        ("", {"KVORUM_HTTP_ENDPOINTS": "live:80", "KVORUM_URL": "kvorum://staging"}, "staging:8090"),
+        ("-e staging:9090", LIVE | {"KVORUM_URL": "kvorum://live"}, "staging:8090"),
+        ("-e staging:9090", {"KVORUM_ENDPOINTS": "", "KVORUM_URL": ""}, "staging:8090"),
+        ("-u kvorum://staging", LIVE | {"KVORUM_URL": "kvorum://live"}, "staging:8090"),
+        ("--http-endpoints staging:80", LIVE, "staging:80"),
+    ],
+)
+def test_flag_wins_over_every_variable(options, environment, http, target_of):
+    """The HTTP ports of the environment belong to its endpoints."""
+    target = target_of(f"access open {options}", **environment)
+    assert http_endpoints(target.endpoints, target.http_endpoints) == [http]
+
+
+@pytest.mark.parametrize("line", ["export --backup b/", "snapshot save b/ --from-directory d"])
+def test_other_source_wins_over_the_url_of_the_environment(line, target_of):
+    """The command does not complain of two sources."""
+    assert target_of(line, KVORUM_URL="file:./data").address is None
+
+
+def test_flag_of_a_certificate_wins_over_the_url(target_of):
+    """The other files stay those of the URL."""
+    tls = target_of("--ca-file /flag status", KVORUM_URL="kvorums://a?ca_file=/url&cert_file=/own").tls
+    assert (tls.ca_file, tls.cert_file) == ("/flag", "/own")
+
+
+@pytest.mark.parametrize(
+    ("line", "environment", "said"),
+    [
+        ("set a b -u kvorum://a -e b:1", {}, "not both"),
+        ("set a b", LIVE | {"KVORUM_URL": "kvorum://staging"}, "name different nodes"),
+        ("--ca-file /flag status", {"KVORUM_URL": "kvorum://a"}, "Write kvorums://"),
+    ],
+)
+def test_two_targets_are_refused(line, environment, said, target_of):
+    """Neither of them is guessed."""
+    assert said in target_of(line, **environment)
 
 
 @pytest.mark.slow
-def test_empty_url_leaves_the_database_of_the_variable_alone(tmp_path):
-    """Only a command whose default is the variable opens that database."""
+def test_key_commands_reach_the_program_s_keys_through_the_variable(tmp_path):
+    """An empty key or value is data."""
     url = f"file:{tmp_path}"
-    runner = CliRunner(env={"KVORUM_URL": url})
     with kvorum.connect(url) as db:
-        db.set(("cart", 1), "tea")
-        kvorum.Queue(db, "mails").put("hello")
-
-    refused = runner.invoke(app, ["delete", "--url", "", "--prefix", "cart"])
-    listed = runner.invoke(app, ["queue", "list", "--url", ""])
-
-    assert (refused.exit_code, refused.stdout) == (2, "")
-    assert "mails" in listed.stdout
-    assert listed.stderr == "kvorum: --url is empty, so the command uses KVORUM_URL\n"
-    with kvorum.connect(url) as db:
-        assert db.get(("cart", 1)) == "tea"
-
-
-@pytest.mark.parametrize(
-    "line", ["set a b -u ''", "import f --url=", "member remove 1 --url=", "lease list --url=", "space --url kvorum+"]
-)
-def test_empty_url_is_refused(line, capsys):
-    """In each kind of command that ignores the variable."""
-    with pytest.raises(SystemExit, match="2"):
-        parse(line)
-    assert "--url is empty" in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("line", "effect"),
-    [
-        ("lock name --url {} -- true ''", "uses KVORUM_URL"),
-        ("console {}", "uses KVORUM_URL"),
-        ("import f --url memory: --subspace {}", "the whole path of --url"),
-        ("import f --url memory: --family {}", "the family of the export"),
-        ("delete key -f {}", "the default family"),
-        ("grant ana write --prefix {}", "covers all keys"),
-        ("serve -d {}", "working directory"),
-        ("wal repair {}", "working directory"),
-    ],
-)
-def test_empty_value_with_a_meaning_is_explained(line, effect, capsys, monkeypatch):
-    """Another value gets no warning, even if it names the same directory."""
-    monkeypatch.setenv("KVORUM_URL", "memory:")
-    parse(line.format("."))
-    assert capsys.readouterr().err == ""
-    parse(line.format("''"))
-    assert effect in capsys.readouterr().err
-
-
-@pytest.mark.parametrize(
-    ("endpoints", "options", "warning"),
-    [
-        ("", "", "KVORUM_ENDPOINTS is empty, so it counts as localhost:9090"),
-        ("", "-e live:9090", ""),
-        ("", "--url kvorum://staging", ""),
-        ("live:9090", "-e staging:9090", "still go to KVORUM_HTTP_ENDPOINTS"),
-        ("live:9090", "-e staging:9090 --http-endpoints staging:80", ""),
-        ("live:9090", "", ""),
-    ],
-)
-def test_variable_that_may_lead_elsewhere_is_named(endpoints, options, warning, capsys, monkeypatch):
-    """Unless an option overrides the variable."""
-    monkeypatch.setenv("KVORUM_ENDPOINTS", endpoints)
-    monkeypatch.setenv("KVORUM_HTTP_ENDPOINTS", "live:80")
-    parse(f"member remove 1 {options}")
-    said = capsys.readouterr().err
-    assert warning in said
-    assert bool(said) == bool(warning)
+        assert [run(line, KVORUM_URL=url).exit_code for line in ("set open true", "set '' ''")] == [0, 0]
+        assert dict(db.items()) == {"open": True, "": ""}
+        assert run("get open", KVORUM_URL=url).stdout == "true\n"
+        assert run("range", KVORUM_URL=url).stdout == "('',)\t\nopen\ttrue\n"
