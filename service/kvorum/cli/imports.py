@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.exports import PIPE, URL_HELP, opened, span_of
+from kvorum.cli.exports import PIPE, URL_HELP, opened, path_of, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
@@ -20,6 +20,8 @@ from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._api.past import UNKNOWN
+from kvorum_client._sharing.relative_paths import holds_database
+from kvorum_client.database._aio.codecs import codec_named
 
 if TYPE_CHECKING:
     import io
@@ -33,13 +35,20 @@ COMMIT_BYTES: Final = 512 * 1024
 
 TTL_S_MIN: Final = 0.1
 
+HERE: Final = "."
+"""As ``--subspace``: the path of the URL itself, even if the export came from below it."""
+
 
 @command("import", target_from(url_option(URL_HELP, required=True), OUTPUT))
 def import_keys(
     target: Target,
     file: Annotated[str, typer.Argument(help="The export to read, or - for standard input.")],
     subspace: Annotated[
-        str, typer.Option("--subspace", help="Import into this subspace. It is relative to the path of the URL.")
+        str,
+        typer.Option(
+            "--subspace",
+            help=f"Import into this subspace. It is relative to the path of the URL, and {HERE} is that path itself.",
+        ),
     ] = "",
     family: Annotated[
         str | None, typer.Option("--family", "-f", help="The column family. Default: the family of the export.")
@@ -62,10 +71,12 @@ def import_keys(
 
     The import checks the whole file before it writes, also against the target's limits. An error names the bad line.
 
-    With --replace, the import refuses to start if the file has no keys, if the target is above the subspace that was
-    exported, or if the data would exceed the target's quota.
+    The import refuses a target above the subspace that was exported, and values that the URL's codec cannot read. With
+    --replace, it also refuses a file without keys, and data that would exceed the target's quota.
     """
-    Import(file, subspace, family, keep_expired=keep_expired, persist=persist).run(target, replace=replace)
+    if subspace and not path_of(subspace):
+        usage_error(f"--subspace {subspace} has no name. Write one, or leave the option out")
+    Import(target, file, subspace, family, keep_expired=keep_expired, persist=persist).run(replace=replace)
 
 
 class _Write(NamedTuple):
@@ -112,13 +123,16 @@ class _Demands:
             self.largest, self._largest_bytes = commit, size
 
 
-def _must_not_be_above(target: str, origins: set[str]) -> None:
-    """Whoever forgets the subspace in the URL would delete the keys of all other applications."""
+def _must_not_be_above(target: str, origins: set[str], *, replace: bool) -> None:
+    """Whoever forgets the subspace in the URL would overwrite or delete the keys of other applications."""
     for origin in sorted(origins - {target}):
         if not target or origin.startswith(f"{target}/"):
+            place = target or "the database"
+            harm = f"--replace would delete all of {place}" if replace else f"its keys would land at the top of {place}"
+            or_else = "leave --replace out" if replace else f"write --subspace {HERE} to put them there"
             usage_error(
-                f"this is an export of {origin}, and --replace would delete all of {target or 'the database'}: "
-                "name the subspace in the URL or with --subspace, or leave --replace out"
+                f"this is an export of {origin}, and {harm}: name the subspace in the URL or with --subspace, "
+                f"or {or_else}"
             )
 
 
@@ -137,10 +151,21 @@ async def _must_have_room(db: AsyncDatabase, size: int) -> None:
 class Import:
     """One import, with the counts of what it has done."""
 
-    def __init__(self, file: str, subspace: str, family: str | None, *, keep_expired: bool, persist: bool) -> None:
+    def __init__(
+        self, target: Target, file: str, subspace: str, family: str | None, *, keep_expired: bool, persist: bool
+    ) -> None:
+        assert target.address is not None
+        self._target, self._values = target, target.address.values
+        try:
+            codec_named(self._values)
+        except (ValueError, ImportError) as problem:
+            usage_error(str(problem))
         self._file = file
         self._name = "standard input" if file == PIPE else file
-        self._subspace = subspace
+        self._subspace = "" if subspace == HERE else subspace
+        is_new = not target.address.endpoints and not holds_database(target.address.directory)
+        self._may_move_up = subspace == HERE or is_new
+        """A new directory has no other application, and its URL has no place for a subspace."""
         self._family = family
         self._keep_expired = keep_expired
         self._persist = persist
@@ -151,7 +176,7 @@ class Import:
         """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
 
-    def run(self, target: Target, *, replace: bool) -> None:
+    def run(self, *, replace: bool) -> None:
         """Check a file whole, then write it; a pipe is checked as it comes."""
         if self._file == PIPE and sys.stdin.isatty():
             usage_error("standard input is a terminal; pipe an export into it, or name a file")
@@ -163,15 +188,16 @@ class Import:
             size, families, origins = self._check(demands, replace=replace) if is_file else (None, set(), set())
             if replace and not families:
                 fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
-            with opened(target, self._subspace) as (runner, db, subspace):
+            with opened(self._target, self._subspace) as (runner, db, subspace):
+                self._check_origins(subspace, origins, replace=replace)
                 if replace:
-                    _must_not_be_above(subspace, origins)
                     self._to_clear = families
                     runner.run(_must_have_room(db, demands.bytes))
                 runner.run(self._rehearse(db, demands))
                 with self._open() as file, progress("importing", size) as advanced:
-                    reader, done = Reader(file), 0
+                    reader, done = Reader(file, self._values), 0
                     for writes in self._commits(reader):
+                        self._check_origins(subspace, reader.subspaces, replace=replace)
                         runner.run(self._commit(db, writes))
                         advanced(reader.characters - done, self._written)
                         done = reader.characters
@@ -186,7 +212,12 @@ class Import:
         if self._unknown:
             note(f'{self._unknown:,} keys with "ttl":null stay for ever; they may have had a lease or a time to live')
         ran_out = f"; {self._expired:,} had run out (see --keep-expired and --persist)" if self._expired else ""
-        target.print(f"imported {self._written:,} keys{ran_out}", {"imported": self._written, "expired": self._expired})
+        counts = {"imported": self._written, "expired": self._expired}
+        self._target.print(f"imported {self._written:,} keys{ran_out}", counts)
+
+    def _check_origins(self, subspace: str, origins: set[str], *, replace: bool) -> None:
+        if replace or not self._may_move_up:
+            _must_not_be_above(subspace, origins, replace=replace)
 
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
@@ -194,7 +225,7 @@ class Import:
     def _check(self, demands: _Demands, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
-            reader, done = Reader(file), 0
+            reader, done = Reader(file, self._values), 0
             for writes in self._commits(reader):
                 demands.add(writes)
                 advanced(reader.characters - done)

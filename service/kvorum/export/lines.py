@@ -15,7 +15,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 from kvorum.core._packed import HEAD_BYTES, packing_of
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client._api.past import UNKNOWN, Row
-from kvorum_client.database._aio.codecs import JsonCodec
+from kvorum_client.database._aio.codecs import Codec, JsonCodec, codec_named
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -34,6 +34,8 @@ _LONG_NUMBER: Final = re.compile(rb"\d{16}")
 _KEYS: Final = frozenset({"key", "key_base64"})
 _VALUES: Final = frozenset({"value", "text", "base64", "deleted"})
 _FIELDS: Final = _KEYS | _VALUES | {"ttl"}
+_OWN_KEYS: Final = b"\x02kvorum."
+"""Begins an element of the keys of tasks and the like, whose values don't follow the URL's codec."""
 
 
 class LineError(ValueError):
@@ -43,10 +45,17 @@ class LineError(ValueError):
 # --- writing ----------------------------------------------------------------------------------------------------------
 
 
-def first_line(subspace: str, family: str | None, version: int, time_s: float, since: int | None = None) -> bytes:
-    """Says what follows, and from when times to live count; ``since``: only the changes after this version."""
+def first_line(
+    subspace: str, family: str | None, version: int, time_s: float, since: int | None = None, values: str = "json"
+) -> bytes:
+    """
+    Says what follows, and from when times to live count.
+
+    With ``since``, only the changes after this version follow. ``values`` is the codec of the URL that was exported.
+    """
     time = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
     said = {"kvorum_export": FORMAT, "subspace": subspace, "family": family, "version": version, "time": time}
+    said |= {} if values == "json" else {"values": values}
     return (_dump(said if since is None else said | {"since": since}) + "\n").encode()
 
 
@@ -101,7 +110,8 @@ def _fits_doubles(text: bytes) -> bool:
 class Reader:
     """The rows of one export or several, or of lines that somebody has written."""
 
-    def __init__(self, file: io.BufferedReader) -> None:
+    def __init__(self, file: io.BufferedReader, values: str = "bytes") -> None:
+        """``values`` names the codec of the program that is to read the rows."""
         head = file.peek(HEAD_BYTES)
         if kind := packing_of(head):
             msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
@@ -120,6 +130,8 @@ class Reader:
         self.has_changes = False
         """Whether an export holds only the changes since another one."""
         self._is_open = False
+        self._values, self._codec = values, codec_named(values)
+        self._exported_values = "json"
 
     def __iter__(self) -> Iterator[Row]:
         """Raises LineError."""
@@ -131,7 +143,7 @@ class Reader:
                 if (row := self._read(line)) is not None:
                     is_empty = False
                     yield row
-        except (ValueError, TypeError, OverflowError) as problem:
+        except (ValueError, TypeError, OverflowError, ImportError) as problem:
             msg = f"line {self.number + isinstance(problem, UnicodeDecodeError)}: {problem}"
             raise LineError(msg) from None
         if self._is_open:
@@ -158,7 +170,24 @@ class Reader:
         if "kvorum_end" in fields:
             self._is_open = False
             return None
-        return _row(fields)
+        # An export's `value` stands for the bytes that were stored. In other lines it is the program's value.
+        row = _row(fields, _JSON if self._is_open or self._values == "bytes" else self._codec)
+        if "deleted" not in fields and "key" in fields and _OWN_KEYS not in row.key:
+            self._must_be_readable(row.value)
+        return row
+
+    def _must_be_readable(self, value: bytes) -> None:
+        """A subspace may mix codecs, so an export goes back unchecked to the codec that it came from."""
+        of_own_lines = "json" if self._values == "json" else "bytes"  # a URL without a codec takes any `text`
+        source = self._exported_values if self._is_open else of_own_lines
+        if self._values in {source, "bytes"} or (meant := _read_by(codec_named(source), value)) is None:
+            return
+        found = _read_by(self._codec, value)
+        if found is None or (source != "bytes" and found != meant):
+            _refuse(
+                f"a program with values={self._values} would not get this value. "
+                f"To store it as it is, import with values={source} in the URL"
+            )
 
     def _begin(self, fields: dict[str, Any]) -> None:
         if self._is_open:
@@ -171,12 +200,21 @@ class Reader:
         moment = datetime.fromisoformat(time)
         self.time_s = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
         self.family, self._is_open = family, True
+        self._exported_values = fields.get("values", "json")
         self.version, self.has_changes = fields.get("version"), self.has_changes or "since" in fields
         self.subspaces.add(str(fields.get("subspace") or ""))
 
 
 def _refuse(text: str) -> NoReturn:
     raise ValueError(text)
+
+
+def _read_by(codec: Codec, value: bytes) -> Any:
+    """None if the codec cannot read it."""
+    try:
+        return codec.decode(value)
+    except ValueError:
+        return None
 
 
 def _object(line: str) -> dict[str, Any]:
@@ -191,7 +229,7 @@ def _object(line: str) -> dict[str, Any]:
     return fields
 
 
-def _row(fields: dict[str, Any]) -> Row:
+def _row(fields: dict[str, Any], codec: Codec) -> Row:
     if unknown := fields.keys() - _FIELDS:
         _refuse(f"{min(unknown)[:40]!r} is no field of a line; there are {', '.join(sorted(_FIELDS))}")
     if len(fields.keys() & _KEYS) != 1 or len(fields.keys() & _VALUES) != 1:
@@ -208,7 +246,7 @@ def _row(fields: dict[str, Any]) -> Row:
     if "deleted" in fields:
         return Row(key, b"", None) if fields["deleted"] is True else _refuse("deleted must be true")
     if "value" in fields:
-        value = _JSON.encode(fields["value"])
+        value = codec.encode(fields["value"])
     elif "text" in fields:
         value = fields["text"].encode() if isinstance(fields["text"], str) else _refuse("text must be a string")
     else:

@@ -23,8 +23,8 @@ def test_replace_spares_the_neighbours_if_the_subspace_is_forgotten(tmp_path):
     with kvorum.connect(url) as db:
         db.set_many(before := {("shop", "eu", "a"): 1, ("shop", "us", "a"): 2, ("shop2", "a"): 3})
         assert command("export", file, "--url", url, "--subspace", "shop/eu").returncode == 0
-        for above in ("", "shop"):
-            refused = command("import", file, "--url", url, "--subspace", above, "--replace")
+        for above in ([], ["--subspace", "shop"], ["--subspace", "."]):
+            refused = command("import", file, "--url", url, *above, "--replace")
             assert (refused.returncode, "shop/eu" in refused.stderr, dict(db.items())) == (2, True, before)
         assert command("import", file, "--url", url, "--subspace", "sho", "--replace").returncode == 0
         assert dict(db.items()) == before | {("sho", "a"): 1}
