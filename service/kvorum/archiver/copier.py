@@ -18,6 +18,7 @@ from kvorum.backup.archive import Listing
 from kvorum.backup.archive_writer import ArchiveWriter
 from kvorum.backup.catalogue import ArchiveError
 from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.destination import PlainFileError, refuse_if_encrypted
 from kvorum.backup.folders import Directory
 
 if TYPE_CHECKING:
@@ -93,12 +94,21 @@ class Copier:
         self._problem: object = None
         self._warned: object = None
         self._reported: dict[str, object] = {}
+        self._plain_after = 0
+        """The last backup after which the prefix was seen to take plain files."""
 
     def round(self, *, flush: bool = False) -> None:
-        """Archive what was acknowledged until now, and tell the cluster. A failure is left to the next round."""
+        """
+        Archive what was acknowledged until now, and tell the cluster. A failure is left to the next round.
+
+        Raises:
+            PlainFileError: The prefix takes no plain file, and archiving has not begun.
+        """
         try:
             self._copy(flush=flush)
         except (AdminError, SnapshotFileError) as problem:
+            if isinstance(problem, PlainFileError) and self.run is None:
+                raise
             kind = type(problem), str(problem).split()[:3]  # the rest may differ in each round
             if self.failure is None or kind != self._problem or monotonic() - self._failed_at >= REPEAT_S:
                 self._problem = kind
@@ -155,6 +165,9 @@ class Copier:
         """Store this piece, or the one that could not be stored before."""
         self._unstored = sealed or self._unstored
         if self._unstored is not None and self.run is not None:
+            if not self._recipients and self._plain_after != (last_backup := self.run.last_backup):
+                refuse_if_encrypted(self._prefix)
+                self._plain_after = last_backup
             self._unstored.store(self._prefix)
             self.run.stored = self._unstored.piece.last, self._unstored.piece.until_ms
             self._unstored, self._urgent, self._stored_at = None, False, monotonic()
@@ -163,6 +176,8 @@ class Copier:
         """Go on at the archive's end; else after the newest backup; else from now on."""
         if isinstance(self._prefix, Directory):
             self._prefix.create()
+        if not self._recipients:
+            refuse_if_encrypted(self._prefix)
         listing = Listing(self._prefix)
         timeline = listing.history(cluster_id).outline
         end = timeline.end

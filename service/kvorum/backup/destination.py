@@ -5,7 +5,7 @@ from __future__ import annotations
 import copy
 import os
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import chain, islice
@@ -38,6 +38,20 @@ class Saved:
     summary: SnapshotSummary
     keys: Sequence[str] = ()
     """Fingerprints of its recipients."""
+
+
+class PlainFileError(SnapshotFileError):
+    """A file without encryption would lie among encrypted backups."""
+
+
+def refuse_if_encrypted(folder: Folder) -> None:
+    """Call this before a plain file is written there. Raises PlainFileError, or PlaceError if it cannot be listed."""
+    if any(each.encrypted for each in backups_in(folder)):
+        message = (
+            f"{folder.show('')} has encrypted backups, and takes no plain file. Add --encrypt-to (in the chart: "
+            "backup.encryptTo); for backups without encryption, use another prefix"
+        )
+        raise PlainFileError(message)
 
 
 class Destination:
@@ -95,7 +109,8 @@ class Destination:
             advanced: Called with the bytes of each chunk and the rows so far.
 
         Raises:
-            SnapshotFileError: The stream broke off or is damaged, the place failed, or the prefix is another cluster's.
+            SnapshotFileError: The stream broke off or is damaged, the place failed, the prefix is another cluster's,
+                or it takes no plain file.
         """
         check, size = FileCheck(), 0
 
@@ -119,6 +134,9 @@ class Destination:
         if self.folder is not None and not self.name:
             self._prepare(self.folder, check)
         encrypted = bool(self.recipients)
+        if self.folder is not None and not encrypted:
+            with suppress(PlaceError) if self.name else nullcontext():  # a named file needs no right to list
+                refuse_if_encrypted(self.folder)
         name = self.name or name_of(check.manifest, check.stream.origin, datetime.now(UTC), encrypted=encrypted)
         if self._plain:
             shown = self._store(name, counted(stream))

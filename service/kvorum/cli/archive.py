@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, TextIO, cast
+from typing import Annotated, Final, TextIO, cast
 
 import structlog
 import typer
@@ -19,21 +19,18 @@ from kvorum.archiver.health import VARIABLE, Health
 from kvorum.archiver.keeper import Keeper
 from kvorum.archiver.nodes import Nodes
 from kvorum.archiver.process import run_until_stopped
-from kvorum.archiver.secret import Secret
+from kvorum.archiver.secret import RECIPIENTS, Secret
 from kvorum.archiver.supervisor import Supervisor
 from kvorum.backup.chunks import SnapshotFileError
-from kvorum.backup.destination import Destination
-from kvorum.backup.names import backups_in
+from kvorum.backup.destination import Destination, PlainFileError
 from kvorum.backup.retention import Retention
+from kvorum.cli._typed_words import refuse_empty_variable
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import fail, usage_error
 from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, split_recipients
 from kvorum.cli.target import Target, cluster
 from kvorum.config.moment import read_duration
-
-if TYPE_CHECKING:
-    from kvorum.backup.folders import Folder
 
 BACKUP_EVERY: Final = timedelta(days=1)
 EVERY_S_MAX: Final = HOLD_S / 3
@@ -118,6 +115,8 @@ def archive(
         retention = Retention(keep, read_duration(keep_for, "--keep-for") if keep_for else None)
         oldest = min(BACKUP_EVERY, retention.age / BACKUPS_PER_AGE) if retention.age else BACKUP_EVERY
         oldest = read_duration(backup_every, "--backup-every") if backup_every else oldest
+        if not encrypt_to:
+            refuse_empty_variable(RECIPIENTS)
         secret = Secret(credentials_directory, encrypt_to or [], split_recipients)
         to = Destination(
             prefix,
@@ -137,14 +136,15 @@ def archive(
     gc.set_threshold(100_000)  # above the entries of one answer, which would each be traced
     _log_to_stderr(as_json=target.json)
     _remark_on(retention, every_s)
-    if not to.recipients:
-        threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
     nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
     while True:  # once for each set of recipients
         stop, folder = threading.Event(), to.folder
         assert folder is not None
         copier, keeper = Copier(nodes, folder, to.recipients, to.keys), Keeper(nodes, to, retention, oldest, stop)
-        failure = run_until_stopped(copier, keeper, supervisor, stop)
+        try:
+            failure = run_until_stopped(copier, keeper, supervisor, stop)
+        except PlainFileError as problem:
+            fail(str(problem))
         if supervisor.is_stopping:
             break
         to = to.for_recipients(secret.recipients)
@@ -157,12 +157,6 @@ def _remark_on(retention: Retention, every_s: float) -> None:
         structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
     if every_s > EVERY_S_MAX:
         structlog.get_logger().warning("--every counts as 20m: nodes keep their logs only for an archiver that reports")
-
-
-def _warn_of_plain_text(prefix: Folder) -> None:
-    with suppress(SnapshotFileError):  # the copier tells of a store that fails
-        if any(each.encrypted for each in backups_in(prefix)):
-            structlog.get_logger().warning("DEST has encrypted backups, but --encrypt-to is missing")
 
 
 class _Terminal:

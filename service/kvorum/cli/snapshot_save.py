@@ -23,13 +23,15 @@ from kvorum.admin.backup_reports import (
 )
 from kvorum.admin.client import AdminError
 from kvorum.archiver.nodes import Nodes, set_back
+from kvorum.archiver.secret import RECIPIENTS
 from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError
-from kvorum.backup.destination import Destination
+from kvorum.backup.destination import Destination, PlainFileError
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import SAVE
 from kvorum.backup.retention import HOW_TO_END, Retention
+from kvorum.cli._typed_words import refuse_empty_variable
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
@@ -175,6 +177,8 @@ class SaveCommand:
     ) -> None:
         self._output = output
         recipients = split_recipients(encrypt_to)
+        if not recipients:
+            refuse_empty_variable(RECIPIENTS)
         try:
             self._retention = Retention(keep, None if keep_for is None else read_duration(keep_for, "--keep-for"))
             self._to = Destination(
@@ -201,7 +205,8 @@ class SaveCommand:
             except SnapshotFileError as problem:
                 if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
                     report_failure(target.admin(REPORT_TIMEOUT_S), problem)
-                    self._make_room(nodes)
+                    if not isinstance(problem, PlainFileError):
+                        self._make_room(nodes)
                 raise
         manifest = saved.summary.manifest
         listing, doubt = self._listed(saved, None if stale else nodes)

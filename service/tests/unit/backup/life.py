@@ -115,7 +115,10 @@ class Operator:
             assert not self.is_simple, f"one cluster with one log is not green: {status}"
 
     def change_key(self):
-        self.key = self.chance.choice([each for each in KEYS if each is not self.key])
+        others = [each for each in KEYS if each is not self.key]
+        self.key = self.chance.choice(others)
+        if self.key is None and any(each.encrypted for each in Listing(self.world.prefix).backups):
+            self.key = others[-1]  # the prefix takes no plain file
         if self.archiver:
             self.does("start settle")
 
