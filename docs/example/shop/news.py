@@ -1,15 +1,22 @@
 """Messages to all open pages, from any replica or worker."""
 
+import logging
+
 from asgiref.sync import async_to_sync
 from channels.generic.websocket import AsyncJsonWebsocketConsumer
 from channels.layers import get_channel_layer
+
+from kvorum import KvorumError
 
 GROUP = "news"
 
 
 def announce(topic: str, text: str) -> None:
-    """Tell every open page."""
-    async_to_sync(get_channel_layer().group_send)(GROUP, {"type": "news", "topic": topic, "text": text})
+    """Tell every open page. News that an outage stops must not fail the order that it tells of."""
+    try:
+        async_to_sync(get_channel_layer().group_send)(GROUP, {"type": "news", "topic": topic, "text": text})
+    except KvorumError as problem:
+        logging.getLogger(__name__).warning("the news %r may be lost: %s", text, problem)
 
 
 class News(AsyncJsonWebsocketConsumer):
