@@ -151,6 +151,13 @@ def _steps(runner: asyncio.Runner, items: AsyncIterator[T]) -> Iterator[T]:
         yield item
 
 
+def _name_of(key: bytes, space: Subspace) -> str:
+    try:
+        return show_key(space.unpack(key))
+    except ValueError:
+        return repr(key)
+
+
 class Export:
     """One export, to a file or to standard output."""
 
@@ -243,6 +250,8 @@ class Export:
             family = b"" if self._family in {None, "default"} else str(self._family).encode()
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)
+            for key in store.skipped:
+                note(f"skipped {_name_of(key, space)}: the backup lacks the row with its value")
             if tail is not None:
                 note(f"that is the state of {show_time(store.time_ms)}, in cluster {tail.backup.cluster_id}")
 

@@ -11,7 +11,7 @@ from kvorum.restore.new_cluster import whole
 from kvorum.restore.replay import Replay
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.expiry.expiry import NO_BACKLOG, lease_index
-from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult
+from kvorum.statemachine.reads.ranges import MissingRowError, RangeQuery, RangeResult
 from kvorum.statemachine.upkeep.transfer import Import
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import COMMAND_TUNING
@@ -34,6 +34,8 @@ class Unpacked:
         self.manifest = manifest
         self.time_ms = max(manifest.time_ms, time_ms or 0)
         """Of the times to live; no entry came between the manifest's and then."""
+        self.skipped: list[bytes] = []
+        """The keys that `pages` has left out, because the backup lacks the rows with their values."""
         batch = engine.batch()
         for key, row in lease_index(engine):
             batch.put(key, row)
@@ -43,16 +45,28 @@ class Unpacked:
 
     def pages(self, family: bytes, begin: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes, float | None]]]:
         """Key, value, and the seconds that it had left; None for a key of a lease."""
+        stop = end
         while True:
-            *_, page = self._store.scan(RangeQuery(family, begin, end=end, limit=PAGE_KEYS))
+            try:
+                *_, page = self._store.scan(RangeQuery(family, begin, end=stop, limit=PAGE_KEYS))
+            except MissingRowError as missing:
+                stop = missing.key
+                continue
             assert isinstance(page, RangeResult)
             yield [(key, value, self._left_s(family, key)) for key, value in page.pairs]
-            if page.next_key is None:
+            if page.next_key is not None:
+                begin = page.next_key
+            elif stop == end:
                 return
-            begin = page.next_key
+            else:
+                self.skipped.append(stop)
+                begin, stop = stop + b"\x00", end
 
     def _left_s(self, family: bytes, key: bytes) -> float | None:
-        lease, left_ms = self._store.time_left(family, key, self.manifest.time_ms)
+        try:
+            lease, left_ms = self._store.time_left(family, key, self.manifest.time_ms)
+        except KeyError:  # the backup lacks the row of the key's lease
+            return None
         later_ms = self.time_ms - self.manifest.time_ms
         return math.inf if left_ms is None else None if lease else max(0, left_ms - later_ms) / 1000
 

@@ -48,6 +48,14 @@ DEFAULT_END: Final = b"\xff"
 """Upper bound of a range without an end: keys that start with ff are legal but outside the default range."""
 
 
+class MissingRowError(AssertionError):
+    """A store has a key, but lacks the row with its value."""
+
+    def __init__(self, current_key: bytes, version: Index) -> None:
+        super().__init__(f"no history row for the value of version {version}")
+        self.key = current_key[CURRENT_KEY_OFFSET:]
+
+
 class RangeQuery(NamedTuple):
     """A range as the client asked for it; the defaults are the contract's."""
 
@@ -121,8 +129,7 @@ def value_now(view: View, current_key: bytes, row: bytes) -> bytes | None:
         return None
     value = view.get(history_prefix_of_current(current_key) + b"\x00" + row[1:ROW_HEAD_BYTES] + KIND_SET)
     if value is None:
-        msg = f"no history row for the value of version {row_version(row)}"
-        raise AssertionError(msg)
+        raise MissingRowError(current_key, row_version(row))
     return value
 
 

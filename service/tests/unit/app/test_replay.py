@@ -30,7 +30,8 @@ from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutat
 from kvorum.core.snapshot import Manifest
 from kvorum.restore import replay
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.rows.layout import ORIGIN_KEY, RESTORED_KEY
+from kvorum.statemachine.expiry.expiry import LEASE_PREFIX, LEASE_PREFIX_END
+from kvorum.statemachine.rows.layout import HISTORY, ORIGIN_KEY, RESTORED_KEY
 from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
@@ -336,6 +337,27 @@ def test_export_says_which_moment_the_end_is(old):
     old.do(put("k"))
     old.archive()
     assert f"state of {show_time(T0 + 1000)}" in run("export", "--backup", f"{old.prefix}/").stderr
+
+
+@pytest.mark.parametrize("lost", [[0], [2, 3], [1, 5], range(6)], ids=str)
+def test_export_names_and_skips_keys_that_lack_a_row(old, monkeypatch, lost):
+    """An outvoted node may give such a backup. This one lacks the row of a lease too."""
+    monkeypatch.setattr("kvorum.restore.backup_rows.PAGE_KEYS", 2)
+    old.rise()
+    old.do(bound(put("leased"), lease_id=old.do(GrantLease(5000))))
+    for number in range(6):
+        old.do(put(f"k{number}", b"%d" % number * 2000))
+    engine = old.store.engine
+    rows = [row for row, value in engine.iterate(HISTORY, b"\x03") if len(value) == 2000 and int(value[:1]) in lost]
+    for row in [*rows, *dict(engine.iterate(LEASE_PREFIX, LEASE_PREFIX_END))]:
+        engine.lose(row)
+
+    ended = run("export", "--backup", old.save(), "--subspace", "shop")
+
+    assert ended.exit_code == 0, ended.exception
+    exported = [json.loads(line)["key"] for line in ended.stdout.splitlines()[1:-1]]
+    assert exported == [f"k{number}" for number in range(6) if number not in lost]
+    assert re.findall(r"skipped (\w+):", ended.stderr) == [f"k{number}" for number in lost]
 
 
 def test_export_has_the_times_to_live_of_the_moment(old):
