@@ -80,6 +80,22 @@ def test_mark_outlasts_the_news_of_an_earlier_scan():
     assert played(story) == (True, True)
 
 
+def test_mark_outlasts_the_loss_of_the_seat():
+    """The node's seat is opened, and its old directory comes back."""
+
+    async def story(stage, world):
+        stage.lose(0, KEPT[0])
+        await stage.until_compared()
+        stage.stop(0)
+        assert (await made(world, 1, Action.REPLACE, 0)).ok
+        stage.start(0)
+        for _ in range(200):
+            await asyncio.sleep(0.05)
+            assert world.process(0).damage.is_outvoted
+
+    played(story)
+
+
 def test_mark_without_its_state_ends_once_the_node_is_equal():
     """So a false alarm does not last."""
 
