@@ -193,6 +193,12 @@ class Node:
         """The same."""
         return True
 
+    def barred(self) -> None:
+        """Nobody outvotes a node that is alone."""
+
+    def when_barred(self, _: object) -> None:
+        """That is never."""
+
     def follow(self, pending: Any) -> None:
         """Tell it of the next write."""
         self._followers.append(pending)

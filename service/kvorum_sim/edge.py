@@ -196,6 +196,7 @@ class _WatchedRouting:
         self._clients = clients
         self.default_level = process.routing.default_level
         self.witnesses = process.routing.witnesses
+        self.barred, self.when_barred = process.routing.barred, process.routing.when_barred
 
     def write(self, body: bytes, pending: PendingWrite, received: float, deadline: float) -> None:
         identity = identity_of(body)

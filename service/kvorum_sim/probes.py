@@ -140,6 +140,7 @@ class CopyProbe:
 
     LOSS_ON_LEADER: Final = "copies: leader lost a key"
     OUTVOTED: Final = "copies: node outvoted"
+    CALL_REFUSED: Final = "copies: outvoted node refused a plain client"
     UNSOUND_LEADER: Final = "copies: unsound node led nodes that were behind"
     SPREAD_UNNOTICED: Final = "copies: loss spread before a scan had decided"
     REFUSED_FOR_DAMAGE: Final = "copies: change refused for the last sound copy"

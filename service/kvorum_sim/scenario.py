@@ -23,6 +23,7 @@ from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cache.programs import PAUSE_S
 from kvorum_sim.calls import Violation
 from kvorum_sim.copies import story as copies_story
+from kvorum_sim.copies.episodes import CALLED
 from kvorum_sim.copies.stage import GAP_S
 from kvorum_sim.leases import HOLDERS, Holders
 from kvorum_sim.linearizability import Outcome, check
@@ -165,15 +166,16 @@ class Scenario:
     def _of_copies(cls, seed: int, kinds: tuple[str, ...], algorithm: str) -> Scenario:
         """The logs are short, so that nodes soon need a snapshot."""
         chance = random.Random(f"scenario {seed}")
+        kinds = copies_story.drawn_kinds(seed) if copies_story.ANY in kinds else kinds
         return cls(
             seed,
             nodes=chance.choice((3, 3, 5)),
-            kinds=copies_story.drawn_kinds(seed) if copies_story.ANY in kinds else kinds,
+            kinds=kinds,
             faults=1,
             gap_s=GAP_S,
             pause_s=copies_story.PAUSE_S,
             bounds=Bounds(retain_entries=5, flush_entries=10, algorithm=algorithm, scan_interval_s=scans.INTERVAL_S),
-            edge=False,
+            edge=CALLED in kinds,
         )
 
     @classmethod

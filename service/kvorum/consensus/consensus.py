@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.consensus.upkeep.retention import RetainedState
     from kvorum.core.cluster import Configuration
+    from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineFiles
     from kvorum.space.plan import Plan
@@ -122,6 +123,8 @@ class Consensus:
         self._stopped = False
         self.after_tick: list[Callable[[float], None]] = []
         """Called a few times a second, for the packages above this one."""
+        self.on_outvoted: list[Callable[[Refusal], None]] = []
+        """Called with the answer for the calls that are open when this node finds itself outvoted."""
         self._takers: dict[int, Callable[[NodeId, bytes], None]] = {
             frames.FORWARD: self.proposals.forward_received,
             frames.FORWARD_REPLY: self.proposals.forward_reply_received,
@@ -286,9 +289,24 @@ class Consensus:
         """Whether there are other voters, and the algorithm can hand leadership over to them."""
         return not self.standing.is_sole_voter and ALGORITHMS[self.settings.algorithm].takes_changes
 
+    @property
+    def is_sole_voter(self) -> bool:
+        """Whether no other node votes."""
+        return self.standing.is_sole_voter
+
     def condition_changed(self) -> None:
-        """This node has become sound, damaged or stuck."""
-        self.standing.condition_changed()
+        """This node has become sound, damaged, outvoted or stuck."""
+        standing = self.standing
+        standing.condition_changed()
+        if standing.damage.is_outvoted:
+            self.proposals.abandon()
+            for end_calls in self.on_outvoted:
+                end_calls(standing.gone())
+
+    def _may_seek_office(self) -> bool:
+        """Without ticks, a node neither stands nor sends heartbeats. So an outvoted node yields, even with raftos."""
+        yields = self.standing.damage.is_outvoted and not self.can_leave_work_to_peers
+        return not (self.standing.listens or yields)
 
     def _leader_known(self) -> None:
         if self.standing.has_peers:
@@ -304,7 +322,7 @@ class Consensus:
         if standing.has_peers:
             self.health.tick(now)
         if standing.machine is not None and standing.is_participating:
-            if not standing.listens:
+            if self._may_seek_office():
                 manager.feed(Ticked(now, self._draw(), standing.verdict.defers))
             self.wall_clocks.tick()
             self.timekeeper.tick()

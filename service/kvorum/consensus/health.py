@@ -182,8 +182,9 @@ class Health:
     def _tell(self, peers: list[NodeId], kind: int, stamp: float) -> None:
         standing, links, now = self._standing, self._dependencies.links, self._clock()
         assert links is not None
-        is_behind = standing.is_stuck or self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
-        can_lead = standing.is_participating and not (is_behind or standing.doubted or standing.stops_soon)
+        is_behind = self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
+        is_unfit = is_behind or standing.serves_nobody or standing.doubted or standing.stops_soon
+        can_lead = standing.is_participating and not is_unfit
         leader = standing.leader
         if leader is not None and not standing.is_leader:
             silent_s = max(now - self._contacts.leader_heard, self._unanswered_s.get(leader, 0.0))
@@ -311,7 +312,7 @@ class Health:
             standing.is_leader,
             awaits_heir,
             self._caught_up(),
-            standing.is_stuck,
+            standing.serves_nobody,
         )
 
     def _other_leader(self, now: float) -> NodeId | None:

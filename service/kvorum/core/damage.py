@@ -50,7 +50,7 @@ class Condition:
 
     SOUND: Final = "sound"
     DAMAGED: Final = "damaged"
-    """Only the reads that meet the damage fail. On an outvoted node, those reads give wrong answers."""
+    """Only the reads that meet the damage fail. An outvoted node serves no data at all."""
     STUCK: Final = "stuck"
     """Damage keeps the node from applying entries. The node still votes, and stores the log."""
 

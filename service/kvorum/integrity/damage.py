@@ -83,6 +83,11 @@ class Member(Protocol):
         """Whether other nodes could serve with this node's vote."""
         ...
 
+    @property
+    def is_sole_voter(self) -> bool:
+        """Whether no other node votes."""
+        ...
+
     def condition_changed(self) -> None:
         """Act on the new `Damage.condition`."""
         ...
@@ -200,7 +205,10 @@ class Damage:
 
     def get_stuck(self, error: BaseException) -> None:
         """The store has failed to take a write. Raises unless the node lives on, for the sake of its vote."""
-        if (finding := damage_behind(error)) is None:
+        finding = damage_behind(error)
+        if finding is None and self.is_outvoted and isinstance(error, AssertionError | LookupError):
+            finding = self._findings[_OUTVOTED.fault, _OUTVOTED.file]  # the write needs a row that this copy lacks
+        if finding is None:
             raise error
         self._mark(finding)
         restart_may_help = is_like_an_outage(finding) and not self._inherited
@@ -221,6 +229,8 @@ class Damage:
 
     def tick(self) -> None:
         """Write a mark that the disk has refused so far, and try unreadable files again when that is due."""
+        if self.is_outvoted and self._member.is_sole_voter:  # an operator has chosen this copy by force
+            self.take_verdict(self._files.store, is_outvoted=False)
         if not self._is_saved:
             self._save()
         if self._findings and self._reading is None and self._member.clock() >= self._read_at:

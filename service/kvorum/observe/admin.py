@@ -113,7 +113,7 @@ class AdminOperations(Protocol):
         Args:
             stale: False: the snapshot holds every write acknowledged before the call, or is refused. True: it holds
                 whatever this node has.
-            prefer_sound: The caller wants the cluster's data, so an outvoted node refuses if a healthy peer exists.
+            prefer_sound: The caller wants the cluster's data, so an outvoted node refuses.
         """
         ...
 

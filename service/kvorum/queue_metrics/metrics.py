@@ -77,7 +77,7 @@ class QueueMetrics:
 
     async def text(self) -> bytes:
         """For one scrape."""
-        text = await self._latest() if self._is_current() else None
+        text = await self._latest() if self._is_current() and not self._node.damage.is_outvoted else None
         return text or render_only(_metrics(None, named=False, is_complete=self._search.is_complete))
 
     async def _latest(self) -> bytes | None:

@@ -82,6 +82,8 @@ class RoutingManager:
         self._timekeeper = consensus.timekeeper
         self._renewals = consensus.renewals
         self._status = consensus.status
+        self.when_barred = consensus.on_outvoted.append
+        """Takes a function that ends the open calls with a refusal, when `barred` begins."""
         self._state = state
         self._clock = clock
         self._fresh_until = 0.0
@@ -96,6 +98,10 @@ class RoutingManager:
         that this node knows the client's rights, then `_write_on_leader` or `Proposals.propose` is called. An attribute
         and not a method, because every write passes here.
         """
+
+    def barred(self) -> Refusal | None:
+        """Why no client may learn anything of this node's data; None unless a scan has outvoted that data."""
+        return self._standing.gone() if self._standing.damage.is_outvoted else None
 
     # --- writes ---
 

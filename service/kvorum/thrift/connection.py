@@ -447,6 +447,13 @@ class Connection(asyncio.Protocol):
             self._watches.send_away(refusal)
         self.retries.send_away(self.pipeline, refusal)
 
+    def bar(self, refusal: Refusal) -> None:
+        """The node's data is wrong: refuse the open calls of any client, and have its later calls screened."""
+        self.retries.screen_anew()
+        self.pipeline.refuse_unfinished(refusal)
+        if self._watches is not None:
+            self._watches.refuse_at_once(refusal)
+
     # --- the end ------------------------------------------------------------------------------------------------------
 
     def eof_received(self) -> bool:

@@ -142,6 +142,7 @@ class ThriftServer:
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
         self.edge.spare_room = SpareRoom(self._connections, settings.connections_max)
+        routing.when_barred(self._bar)
         self._marked: list[Connection] = []
         self._loop: asyncio.AbstractEventLoop | None = None
         self._empty = asyncio.Event()
@@ -238,6 +239,10 @@ class ThriftServer:
             answer = refusal()
             for connection in list(self._connections):
                 connection.send_away(answer)
+
+    def _bar(self, refusal: Refusal) -> None:
+        for connection in list(self._connections):
+            connection.bar(refusal)
 
     # --- for connections ----------------------------------------------------------------------------------------------
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Final
 
+from kvorum_sim.blocking.host import simulated_system
 from kvorum_sim.copies import spreading
+from kvorum_sim.copies.callers import Callers
 from kvorum_sim.copies.keys import KEPT
 from kvorum_sim.copies.shrinking import shrink
 
@@ -18,8 +21,10 @@ BESIDE_OUTVOTED: Final = "changes beside outvoted nodes"
 BESIDE_DAMAGED: Final = "changes beside damaged nodes"
 IN_DISPUTE: Final = "changes in a dispute"
 SECOND_LOSS: Final = "second loss"
+CALLED: Final = "calls to an outvoted node"
 
 MOVES: Final = 3
+CALLS_S: Final = 3.0
 
 
 async def _lose_on_minority(stage: Stage) -> None:
@@ -79,10 +84,35 @@ async def _second_loss(stage: Stage) -> None:
         await shrink(stage)
 
 
+async def _called(stage: Stage) -> None:
+    """Clients call a node before and after its verdict, then without a healthy majority, and after its restart."""
+    world = stage.world
+    (odd,) = stage.choose_sound(1)
+    callers = Callers(world, odd, KEPT[0])
+    with simulated_system():
+        calling = asyncio.ensure_future(callers.run())
+        await asyncio.sleep(CALLS_S / 2)
+        stage.lose(odd, KEPT[0])
+        await stage.until_compared()
+        callers.is_decided = True
+        async with stage.under_faults():
+            await asyncio.sleep(CALLS_S)
+            down = stage.choose_sound(world.members().quorum - 1)
+            stage.stop(*down)
+            await asyncio.sleep(CALLS_S)
+            stage.stop(odd)
+            stage.start(odd)
+            await asyncio.sleep(CALLS_S)
+            stage.start(*down)
+        callers.is_stopping = True
+        await calling
+
+
 EPISODES: Final[dict[str, Callable[[Stage], Awaitable[None]]]] = {
     LOST_KEY: _lost_key,
     BESIDE_OUTVOTED: _beside_outvoted,
     BESIDE_DAMAGED: _beside_damaged,
     IN_DISPUTE: _in_dispute,
     SECOND_LOSS: _second_loss,
+    CALLED: _called,
 }

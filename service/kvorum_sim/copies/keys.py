@@ -24,3 +24,6 @@ KEPT: Final = _keys(b"kept", is_kept=True)
 
 BUSY: Final = _keys(b"busy", is_kept=False)
 """Clients write and read these all the time."""
+
+GHOST: Final = b"ghost"
+"""Only a store that lacks a kept key ever has this one."""

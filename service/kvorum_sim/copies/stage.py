@@ -79,7 +79,8 @@ class Stage:
     async def until_compared(self) -> None:
         """Wait until each node knows of a whole round that has begun after this call."""
         world, after = self.world, self.world.inspector.committed.last + 1
-        await self.write(_BURST_CLIENT, world.node_ids[0])  # an idle cluster would never reach that index
+        writer = next(process.node_id for process in world.alive if not process.damage.is_outvoted)
+        await self.write(_BURST_CLIENT, writer)  # an idle cluster would never reach that index
 
         def all_know() -> bool:
             return all(has_compared(world.process(node_id), after) for node_id in world.node_ids)

@@ -86,7 +86,7 @@ class Story:
         return ""
 
     async def _client(self, stage: Stage) -> None:
-        """Reads no kept key: without a healthy majority, an unsound node gives the answers that it has."""
+        """Reads no kept key: until a scan has outvoted it, an unsound node gives the answers that it has."""
         world, chance = self._world, stage.chance
         while not self._is_stopping:
             await asyncio.sleep(chance.expovariate(1 / PAUSE_S))

@@ -1,10 +1,10 @@
-"""Bugs that let an unsound copy replace the sound ones, which `kvorum_sim.copies` shows."""
+"""Bugs that let an unsound copy replace the sound ones or reach a client, which `kvorum_sim.copies` shows."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from kvorum_sim.copies.episodes import BESIDE_DAMAGED, IN_DISPUTE, LOST_KEY
+from kvorum_sim.copies.episodes import BESIDE_DAMAGED, CALLED, IN_DISPUTE, LOST_KEY
 from kvorum_sim.scans import SCANS
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
@@ -41,6 +41,24 @@ BUGS: Final = (
         "As in 0.11.0, a replica that lacks a key leads, and its snapshots take that key from the other nodes.",
         LOST_KEY,
         edit("integrity.damage:Damage.take_verdict", ("self._mark(_OUTVOTED)", "pass")),
+    ),
+    _bug(
+        "outvoted node only steps aside",
+        "As in 0.12.0, an outvoted node sends clients that retry away once, and serves all others.",
+        CALLED,
+        edit("routing.manager:RoutingManager.barred", ("self._standing.damage.is_outvoted", "False")),
+        edit("consensus.consensus:Consensus.condition_changed", ("standing.damage.is_outvoted", "False")),
+        edit(
+            "consensus.base.standing:Standing.condition_changed",
+            ("self.takes_requests and not self.damage.is_outvoted", "self.takes_requests"),
+        ),
+    ),
+    _bug(
+        "open connections outlast the verdict",
+        "An outvoted node refuses only the clients that connect after the verdict.",
+        CALLED,
+        edit("thrift.connection:Connection.bar", ("self.retries.screen_anew()", "return")),
+        edit("thrift._connection.retries:Retries.send_away", ("self.screen_anew()", "pass")),
     ),
     _bug(
         "changes count only votes",

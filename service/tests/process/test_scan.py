@@ -2,18 +2,25 @@
 
 import asyncio
 import sys
-from contextlib import closing
 
 import pytest
 
-from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
-from kvorum.storage.rocksdict_engine import RocksdictEngine
-from tests.support.damage import fill, flip, flip_value, is_damaged, key_of, next_scan, scan_of, value_of
+from tests.support.damage import (
+    OFTEN,
+    fill,
+    flip,
+    flip_value,
+    is_damaged,
+    key_of,
+    next_scan,
+    outvote,
+    scan_of,
+    value_of,
+)
 from tests.support.harness import kvorum, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
-OFTEN = "[scan]\ninterval_seconds = 1\n"
 HTTP = "[http]\nenabled = true\n"
 
 
@@ -48,14 +55,7 @@ async def test_outvoted_replica_steps_aside_until_it_is_rebuilt(make_cluster, tm
     cluster = make_cluster(3, OFTEN + "[cluster]\nrebuild_damaged = true\n", patient=False)
     await cluster.serve()
     await fill(cluster)
-    odd, *others = cluster.nodes
-    odd.stop()
-    (store,) = cluster.data_directory(0).glob("state*")
-    with closing(RocksdictEngine.open(store)) as engine:
-        batch = engine.batch()
-        batch.delete(CURRENT_DEFAULT + key_of(7))
-        engine.write(batch)
-    odd.start()
+    odd, others = await outvote(cluster, 7), cluster.nodes[1:]
 
     async def run(*words, nodes=cluster.nodes):
         return await asyncio.to_thread(kvorum, *words, "--endpoints", ",".join(node.endpoint for node in nodes))
@@ -67,7 +67,7 @@ async def test_outvoted_replica_steps_aside_until_it_is_rebuilt(make_cluster, tm
 
     for node in others:
         await eventually(lambda node=node: scan_of(node)["differing_groups"] == [[1, 2], [0]], "the difference")
-    await eventually(lambda: odd.page()["members"][0]["aside"] and not odd.ready(), "the node steps aside")
+    assert not odd.ready()
     assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
     status, check, verify = [await run(name) for name in ("status", "check", "verify")]
     assert "the data of nodes 1, 2 differs from that of node 0" in status.stdout

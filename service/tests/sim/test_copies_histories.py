@@ -18,10 +18,13 @@ REACHED = {
     episodes.BESIDE_DAMAGED: (5, CopyProbe.REFUSED_FOR_DAMAGE),
     episodes.IN_DISPUTE: (6, CopyProbe.REFUSED_IN_DISPUTE),
     episodes.SECOND_LOSS: (2, CopyProbe.SEAT_KEPT),
+    episodes.CALLED: (1, CopyProbe.CALL_REFUSED),
 }
 """By episode: a quick seed, and what its history reaches."""
 FINDINGS = {
     "outvoted node stays sound": "a snapshot has taken",
+    "outvoted node only steps aside": "no order of the operations is legal",
+    "open connections outlast the verdict": "no order of the operations is legal",
     "changes count only votes": "the last sound copy",
     "outvoted node sends a snapshot": "a snapshot has taken",
     "changes ignore a dispute": "the last sound copy",

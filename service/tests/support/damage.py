@@ -2,12 +2,16 @@
 
 import random
 import time
+from contextlib import closing
 
+from kvorum.statemachine.rows.layout import CURRENT_DEFAULT
+from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client import KvorumClient
 from tests.support.harness import ask
 from tests.support.waiting import eventually
 
 COUNT = 600
+OFTEN = "[scan]\ninterval_seconds = 1\n"
 
 
 def key_of(number):
@@ -48,6 +52,21 @@ def flip(paths, wanted):
                 file.write(bytes([data[at] ^ 1]))
                 flipped += 1
     assert flipped, "no file holds the value"
+
+
+async def outvote(cluster, number):
+    """Take a key out of node 0's store, and wait until that node has its verdict and has stepped aside."""
+    odd = cluster.nodes[0]
+    odd.stop()
+    (store,) = cluster.data_directory(0).glob("state*")
+    with closing(RocksdictEngine.open(store)) as engine:
+        batch = engine.batch()
+        batch.delete(CURRENT_DEFAULT + key_of(number))
+        engine.write(batch)
+    odd.start()
+    await eventually(odd.accepts, "the node listens")
+    await eventually(lambda: is_damaged(odd) and odd.page()["members"][0]["aside"], "the node steps aside")
+    return odd
 
 
 def scan_of(node):

@@ -125,6 +125,10 @@ class Administration:
             return Refusal(ErrorCode.UNAVAILABLE, text)
         return None
 
+    def _without_data(self) -> Refusal | None:
+        """The refusal of a request that needs the accounts or the record of backups, which are data too."""
+        return self._standing.gone() if self._standing.damage.is_outvoted else self._outside()
+
     def members(self) -> dict[str, Any] | Refusal:
         """See `observe.admin.AdminOperations.members`."""
         standing = self._standing
@@ -176,7 +180,7 @@ class Administration:
 
     def accounts(self) -> dict[str, Any] | Refusal:
         """See `observe.admin.AdminOperations.accounts`."""
-        return self._outside() or self._access.accounts()
+        return self._without_data() or self._access.accounts()
 
     async def perform(self, action: str, arguments: Mapping[str, Any]) -> dict[str, Any] | Refusal:
         """See `observe.admin.AdminOperations.perform`."""
@@ -185,7 +189,7 @@ class Administration:
             return Refusal(ErrorCode.INVALID_ARGUMENT, f"timeout_s must be a number up to {TIMEOUT_S_MAX:g}")
         if action == "log-compact":
             return await self._compact(timeout_s)
-        refusal = self._outside()
+        refusal = self._without_data() if action in ACTIONS or action in _REPORTS else self._outside()
         if refusal is not None:
             return refusal
         if action == "reclaim":
@@ -276,7 +280,7 @@ class Administration:
     async def snapshot(self, *, stale: bool, prefer_sound: bool = False) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""
         damage, is_peer_better_off = self._standing.damage, self._standing.verdict.defers
-        if is_peer_better_off and damage.is_outvoted and prefer_sound:
+        if damage.is_outvoted and prefer_sound:
             return Refusal(ErrorCode.UNAVAILABLE, _OUTVOTED)
         if not stale:
             if is_peer_better_off and damage.has_bad_file and not damage.is_outvoted:
@@ -289,7 +293,7 @@ class Administration:
     async def entries(self, after: int | None) -> tuple[dict[str, object], bytes] | Refusal:
         """See `observe.admin.AdminOperations.entries`."""
         assert self._feed is not None
-        return self._outside() or await self._feed.after(after)
+        return self._without_data() or await self._feed.after(after)
 
 
 def _change(action: str, arguments: Mapping[str, Any]) -> Change:

@@ -41,6 +41,8 @@ class Silence:
 SPACE: Final = frozenset((Silence.LOG_FULL, Silence.STORE_FULL, Silence.RESERVE_USED))
 """The reasons that end when there is free space again."""
 
+_OUTVOTED: Final = "a scan has outvoted the data of this node, so it serves no data; nothing was done, use another node"
+
 
 class Standing:
     """See the module text."""
@@ -65,6 +67,8 @@ class Standing:
         """Known leader of the current term; None also while this node takes no part."""
         self.is_leader = False
         """Whether this node leads, as far as it knows."""
+        self._leads_with_own_data = False
+        """False for an outvoted leader: its store must decide no expiry, no renewal and no retention."""
         self.current_until = -inf
         """Until when this leader need not ask `Timekeeper.is_current` again, in monotonic seconds."""
         self.is_participating = True
@@ -72,6 +76,8 @@ class Standing:
         self._silenced_by: set[str] = set()
         self.takes_requests = True
         """False once this node stops, was removed, or is stuck."""
+        self.takes_writes = True
+        """False also while this node is outvoted, because a node computes the results of its own writes."""
         self.stopping = False
         self.stops_soon = False
         """It still serves, and /readyz says already that it goes away."""
@@ -112,6 +118,7 @@ class Standing:
             self.term = machine.term
             self.leader = machine.leader if self.is_participating else None
             self.is_leader = machine.role == Role.LEADER and self.is_participating
+        self._leads_with_own_data = self.is_leader and not self.damage.is_outvoted
 
     def fall_silent(self, reason: str) -> None:
         """Take no part as long as any reason lasts."""
@@ -126,18 +133,21 @@ class Standing:
     def stop(self) -> None:
         """This node goes away; what is under way may still end well."""
         self.stopping = True
-        self.takes_requests = False
+        self.takes_requests = self.takes_writes = False
 
     def condition_changed(self) -> None:
-        """This node has become sound, damaged or stuck."""
+        """This node has become sound, damaged, outvoted or stuck."""
         self.takes_requests = not (self.stopping or self.removed or self.is_stuck)
+        self.takes_writes = self.takes_requests and not self.damage.is_outvoted
+        self._leads_with_own_data = self.is_leader and not self.damage.is_outvoted
+        self.current_until = -inf
         if not self.has_peers:  # such a node has no judge
             self.verdict = Verdict(Sickness.DAMAGED, ails=True) if self.is_damaged else HEALTHY
 
     def leave(self, members: Configuration) -> None:
         """These are the members, and this data directory is none: take no part ever again."""
         self.removed, self.successor = True, members.member(self.node_id)
-        self.takes_requests = False
+        self.takes_requests = self.takes_writes = False
         self.fall_silent(Silence.REMOVED)
         if self.stops_soon:
             self._logger.info("the cluster has let this node go", node_id=self.node_id)
@@ -155,6 +165,11 @@ class Standing:
     def is_stuck(self) -> bool:
         """Whether damage keeps this node from applying entries."""
         return self.damage.condition == Condition.STUCK
+
+    @property
+    def serves_nobody(self) -> bool:
+        """Whether this node is stuck or outvoted. It still votes."""
+        return self.is_stuck or self.damage.is_outvoted
 
     @property
     def has_space(self) -> bool:
@@ -182,9 +197,9 @@ class Standing:
 
     @property
     def may_serve(self) -> bool:
-        """This node leads, its no-op has committed, and it shows it."""
+        """This node leads, is not outvoted, its no-op has committed, and it shows it."""
         machine = self.machine
-        if machine is None or not self.is_leader or not machine.may_serve:
+        if machine is None or not self._leads_with_own_data or not machine.may_serve:
             return False
         # Safety: right after a restart the state is that of the last flush, and the log is applied in slices.
         return self._state.applied_index >= machine.term_start
@@ -299,9 +314,12 @@ class Standing:
     # --- what it answers when it cannot serve ---
 
     def gone(self) -> Refusal:
-        """What a node answers that takes no requests."""
+        """What a node answers that takes no requests, or is outvoted."""
         if self.removed:
             return Refusal(ErrorCode.UNAVAILABLE, f"{self.exclusion}; use another node")
+        if self.damage.is_outvoted:
+            hint = None if self.is_leader else self.leader_hint()
+            return Refusal(ErrorCode.UNAVAILABLE, _OUTVOTED, *(hint or (None, None)))
         if self.is_stuck:
             return Refusal(ErrorCode.UNAVAILABLE, "the data of this node is damaged; use another node")
         return Refusal(ErrorCode.UNAVAILABLE, "this node is shutting down; use another one")

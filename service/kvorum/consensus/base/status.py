@@ -146,9 +146,10 @@ class Status:
         ]
 
     def _damage_check(self) -> list[tuple[str, bool]]:
-        """Listed only while it fails: a damaged node is ready if the other nodes need it."""
-        is_spared = self._standing.is_damaged and self._clock() < self._standing.spared_until
-        return [("undamaged", False)] if is_spared else []
+        """Listed only while it fails: a damaged node is ready if the others need it, and an outvoted node never."""
+        standing = self._standing
+        is_spared = standing.is_damaged and self._clock() < standing.spared_until
+        return [("undamaged", False)] if is_spared or standing.damage.is_outvoted else []
 
     def _caught_up(self) -> bool:
         """Applied reaches what the leader itself said to be committed, but for what is under way."""

@@ -212,7 +212,7 @@ class Proposals:
             received: When the request was complete, monotonic seconds.
             deadline: When it must be answered.
         """
-        if not self._standing.takes_requests:
+        if not self._standing.takes_writes:
             pending.decided(0, self._standing.gone())
             return
         size = len(body)
@@ -666,7 +666,7 @@ class Proposals:
         self._flush_soon()
 
     def abandon(self) -> None:
-        """End of the process: what waits was never sent, what was sent is unknown."""
+        """This node can tell no outcome any more: what waits was never sent, what was sent is unknown."""
         self.shut_down()
         self._give_up_outstanding()
 

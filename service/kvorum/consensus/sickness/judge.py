@@ -79,7 +79,7 @@ class Facts:
     caught_up: Sequence[NodeId] = ()
     """On a leader: the voters that hold what is committed, the longest log first."""
     is_stuck: bool = False
-    """Damage keeps it from applying entries, so any other node serves better."""
+    """It cannot apply entries, or is outvoted. So any other node serves better."""
 
 
 class Verdict(NamedTuple):

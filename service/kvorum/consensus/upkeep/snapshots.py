@@ -259,8 +259,8 @@ class Snapshots:
                 outgoing.view.close()
 
     def _must_not_be_outvoted(self) -> None:
-        """Safety: the snapshot would replace a sound copy. Only force makes such a node the sole voter."""
-        if self._standing.damage.is_outvoted and not self._standing.is_sole_voter:
+        """Safety: the snapshot would replace a sound copy."""
+        if self._standing.damage.is_outvoted:
             msg = (
                 f"a scan has outvoted the data of node {self._standing.node_id}, so that node sends no snapshot. Start "
                 "the nodes that are down (docs/operations/damage.md#a-replica-that-differs)"

@@ -3,6 +3,8 @@ Whether the client of one connection retries its calls at another node.
 
 A sick node steps aside, and sends only such clients away (docs/design.md#sick-nodes). Looking at every request would be
 slow, so the first read and the first write are *screened*, and stand for the later ones.
+
+An outvoted node refuses every client. There no call passes the screen, so every call is screened.
 """
 
 from __future__ import annotations
@@ -32,6 +34,8 @@ class Retries:
 
     def screen(self, call: Call) -> Refusal | None:
         """Note whether the client retries this kind of call. Return a refusal if the node sends the client away."""
+        if (refusal := call.connection.edge.routing.barred()) is not None:
+            return refusal
         method = call.method
         self.unscreened.discard(method.order)
         if not is_retried(method.name, call.request):
@@ -44,10 +48,14 @@ class Retries:
         self.unscreened.clear()  # a client that stays has nowhere else to go
         return aside.refusal()
 
+    def screen_anew(self) -> None:
+        """Have the next read and the next write pass `screen`."""
+        self.unscreened = {Order.READ, Order.WRITE}
+
     def send_away(self, pipeline: Pipeline, refusal: Refusal) -> None:
         """Refuse the running calls if the client retries them. Unless that has refused a read, screen anew."""
         calls = pipeline.running_calls() if pipeline.order in self._retried else []
-        self.unscreened = {Order.READ, Order.WRITE}
+        self.screen_anew()
         if pipeline.order == Order.WRITE:
             # Safety: the writes may be in the log. Clients up to 0.5.0 follow only the hint of the next refusal.
             refusal = refusal._replace(code=ErrorCode.TIMEOUT)

@@ -195,10 +195,11 @@ class Call(ABC):
         try:
             rights = self.connection.caller.rights
             retries = self.connection.retries
-            if rights is not None and (refusal := self.forbidden(rights)) is not None:
-                self.forbid(rights, refusal)
-            elif self.method.order in retries.unscreened and (refusal := retries.screen(self)) is not None:
+            # The screen comes first, because the rights may be wrong on an outvoted node.
+            if self.method.order in retries.unscreened and (refusal := retries.screen(self)) is not None:
                 self.fail(refusal)
+            elif rights is not None and (refusal := self.forbidden(rights)) is not None:
+                self.forbid(rights, refusal)
             else:
                 self.start()
         except Exception as problem:  # noqa: BLE001 - nothing a request causes may reach the wire or other connections

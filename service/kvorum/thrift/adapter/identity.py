@@ -86,7 +86,8 @@ class AuthenticateCall(ForEverybody, Call, method="authenticate"):
                 connection.prove(proof, until, by)  # it may become a user while the connection is open
         if user == ANONYMOUS:
             if is_final or edge.routing.knows(self, self.received, self.deadline):
-                self._deny(flaw if text == text.strip() else _PADDED, shown)
+                # An outvoted node may have lost the account, so the client must ask another node.
+                self._deny(edge.routing.barred() or (flaw if text == text.strip() else _PADDED), shown)
             return
         connection.prove(proof, until, by)
         self.answer(user=user)

@@ -36,7 +36,11 @@ class CommittedVersionCall(ForClients, Call, method="getCommittedVersion"):
 
     def handle(self, request: Request) -> None:  # noqa: ARG002 - an empty request
         """Take it from the applied state."""
-        self.answer(version=self.connection.edge.state.last_commit_version)
+        edge = self.connection.edge
+        if (refusal := edge.routing.barred()) is None:
+            self.answer(version=edge.state.last_commit_version)
+        else:
+            self.fail(refusal)
 
 
 class ReadConflictCall(ForEverybody, Call, method="addReadConflict"):
@@ -125,7 +129,8 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         """Ask routing."""
         edge = self.connection.edge
         status = {**diagnostics.status(edge.routing.report()), "shares_watches": True}
-        status["history"] = newest_point(edge.state) or None
+        if edge.routing.barred() is None:
+            status["history"] = newest_point(edge.state) or None
         # At a weaker default level most reads need no round, so witnesses would only slow them down.
         if edge.routing.witnesses is not None and edge.routing.default_level == Consistency.READ_INDEX:
             status["witness_mark"] = edge.routing.witnesses.own_mark() or None

@@ -9,6 +9,7 @@ if TYPE_CHECKING:
 
     from kvorum.cache.requests import Pending, Request
     from kvorum.cluster._witnesses import Witnesses
+    from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
@@ -24,6 +25,15 @@ class Routing(Protocol):
 
     default_level: str
     witnesses: Witnesses | None
+
+    @property
+    def when_barred(self) -> Callable[[Callable[[Refusal], None]], None]:
+        """Takes a function that ends the open calls when `barred` begins. Routing ends the writes that it has."""
+        ...
+
+    def barred(self) -> Refusal | None:
+        """Why no client may learn anything of this node's data; None if clients may."""
+        ...
 
     def write(self, body: bytes, pending: PendingWrite, received: float, deadline: float) -> None:
         """Take one write; tells ``pending`` exactly once, perhaps before it returns."""

@@ -121,6 +121,11 @@ class SharedWatches:
 
         self._sweep(refuse)
 
+    def refuse_at_once(self, refusal: Refusal) -> None:
+        """Refuse the calls under way. Safety: not in slices, between which a call could still send events."""
+        for watch_id in remaining(self.calls):
+            self.calls[watch_id].fail(refusal)
+
     def check(self, cause: Refusal) -> None:
         """Refuse the calls that the client's rights don't allow."""
         self.why_rights_ended = cause

@@ -50,7 +50,7 @@ class Waiter:
 class FakeHost:
     """Everything that proposals are handed, which does nothing but remember."""
 
-    takes_requests = True
+    takes_writes = True
     stalled = False
     clock_due = math.inf
     hides_keys = False

@@ -41,7 +41,7 @@ class Node:
 
     def restart(self):
         self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log.log), "advice", structlog.get_logger())
-        member = SimpleNamespace(can_leave_work_to_peers=True, condition_changed=lambda: None)
+        member = SimpleNamespace(can_leave_work_to_peers=True, is_sole_voter=False, condition_changed=lambda: None)
         member.clock, member.create_task = lambda: self.now, self.tasks.append
         self.damage.attach(member)
 

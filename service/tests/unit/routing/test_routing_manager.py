@@ -27,6 +27,7 @@ class FakeConsensus:
     quorum_age = 0.0
 
     def __init__(self) -> None:
+        self.on_outvoted: list = []
         self.calls: list[tuple[object, ...]] = []
         self.asked: list[object] = []
         self.standing = self.status = self.proposals = self.reads = self.renewals = self.contacts = self

@@ -82,6 +82,9 @@ class DecidedRouting:
         self.executor = executor
         self.default_level = "read_index"
         self.witnesses = None
+        self.bar: Refusal | None = None
+        self.on_bar: list = []
+        self.when_barred = self.on_bar.append
         self.hold_writes = False
         self.hold_reads = False
         self.recent_after = 0.0
@@ -193,6 +196,9 @@ class DecidedRouting:
 
     def rights_changed(self) -> None:
         pass
+
+    def barred(self) -> Refusal | None:
+        return self.bar
 
     def is_recent(self, moment: float) -> bool:
         return moment > self.recent_after
