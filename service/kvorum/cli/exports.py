@@ -179,7 +179,8 @@ class Export:
             past, begun = Past(db.client, *span_of(db.space), self._family, version), time.time()
             since, keys = (None, []) if earlier is None else self._changed(runner, db, subspace, earlier, version)
             rows = _steps(runner, past.pages() if since is None else past.rows(keys))
-            first = first_line(subspace, self._family, version, begun, since)
+            assert target.address is not None
+            first = first_line(subspace, self._family, version, begun, since, target.address.values)
             try:
                 pages = ((page, time.time() - begun) for page in rows)
                 self._write(first, db.space, pages, version, deletes=since is not None)
