@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._api.inspection import Inspector
@@ -15,7 +14,9 @@ from kvorum_client._base.reserve import Reserved
 from kvorum_client._calls.cache_templates import Change, Written, requests_of
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
+from kvorum_client._transactions.turn import Turn
 from kvorum_client.database._aio import isolation
+from kvorum_client.database._aio.pending import Step
 from kvorum_client.database._aio.url import Address, Resolved, parse_again
 from kvorum_client.errors import HistoryGoneError
 from kvorum_idl import load as load_idl
@@ -35,8 +36,9 @@ __all__ = [
     "Outage",
     "Reserved",
     "Resolved",
+    "Step",
+    "Turn",
     "Written",
-    "around_write",
     "cache_calls",
     "hide_secrets",
     "isolation",
@@ -57,9 +59,6 @@ __all__ = [
     "usage",
     "writes_in",
 ]
-
-around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
-"""A task with a soft timeout sets it."""
 
 
 def cache_calls(client: KvorumClient) -> CacheCalls:

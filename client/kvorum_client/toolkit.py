@@ -106,15 +106,13 @@ async def changes_since(client: KvorumClient, ranges: Sequence[tuple[bytes, byte
 
 def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """
-    Register the coroutine ``write`` with a transaction, and return it.
+    Return the coroutine ``write`` as one step of a transaction: it takes its turn, and is undone if it raises.
 
     `AsyncDatabase.run` refuses to commit if the coroutine was never awaited. The error calls it ``name``.
     """
-    if tr.client.on_read is not None and (around := _toolkit.around_write.get()) is not None:
-        write = around(write)
     cast("Any", write).__name__ = name
     tr._writes.append(write)  # noqa: SLF001 - of this package
-    return write
+    return _toolkit.Step(tr.client, write)
 
 
 def new_lock(

@@ -93,7 +93,7 @@ def test_reads_show_any_steps_as_if_they_were_done(store, steps, begin, end, lim
 
     for key in {*store, *merged}:
         decided, value = overlay.lookup("default", key)
-        assert merged.get(key) == (value if decided else overlay.over("default", key, store.get(key)))
+        assert merged.get(key) == (value if decided else overlay.pending("default", key).over(store.get(key)))
     read = RangeRead(
         overlay.between("default", begin, end), begin, end, limit=limit, reverse=reverse, page_pairs=page_pairs,
         cleared=overlay.cleared("default", begin, end),
@@ -214,7 +214,7 @@ def test_a_write_costs_no_more_after_thousands_of_others():
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak < 4000
-    assert overlay.over("default", b"sum", None) == (4001).to_bytes(2, "little")
+    assert overlay.pending("default", b"sum").over(None) == (4001).to_bytes(2, "little")
 
 
 def test_read_under_way_misses_later_operations():
@@ -223,4 +223,4 @@ def test_read_under_way_misses_later_operations():
     overlay.operate("default", b"sum", "ADD", b"\x01")
     ((_, pending),) = overlay.between("default", b"", b"\xff")
     overlay.operate("default", b"sum", "ADD", b"\x01")
-    assert (pending.over(None), overlay.over("default", b"sum", None)) == (b"\x01", b"\x02")
+    assert (pending.over(None), overlay.pending("default", b"sum").over(None)) == (b"\x01", b"\x02")

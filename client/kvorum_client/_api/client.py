@@ -501,7 +501,7 @@ class KvorumClient(Reads, Inquiries):
                     pass_on(problem)
                     await tries.again(problem)
                 except (Exception, SystemExit) as problem:
-                    if not await tries._is_void(problem):  # noqa: SLF001 - of this package
+                    if not await tries._goes_on_after(problem):  # noqa: SLF001 - of this package
                         raise
                 else:
                     return result

@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Self
+from typing import TYPE_CHECKING, Self
 
 from kvorum_client._base.inline import on_loop
-from kvorum_client._base.interrupts import is_interrupt
+from kvorum_client._base.interrupts import is_interrupt, pass_on
 from kvorum_client._base.retry import Deadline
 from kvorum_client._transactions.contention import Contender
-from kvorum_client._transactions.transaction import Transaction
+from kvorum_client._transactions.transaction import RUN_BUDGETS, Transaction
 from kvorum_client.errors import ConflictError, InvalidRequestError, KvorumError
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from types import TracebackType
 
     from kvorum_client._calls.calls import Caller
     from kvorum_client._transactions.contention import Contention
-
-RUN_BUDGETS: Final = 4
-"""How many times the budget of a call a transaction may go on: the changes of many others may come first."""
 
 
 class Attempts:
@@ -89,6 +87,26 @@ class Attempts:
             raise problem
         await on_loop(self._contender.pause(transaction.collides_on, problem._contenders))  # noqa: SLF001 - of this package
 
+    async def _goes_on_after(self, problem: BaseException) -> bool:
+        """
+        Do `again` for an error that is not kvorum's own; False if the caller is to raise it.
+
+        An `asyncio.TaskGroup` wraps kvorum's errors in a group. If that holds only outages and conflicts, it counts as
+        one of them. If it holds other errors too, it is raised whole once there is no retry.
+        """
+        errors = [*_leaves(problem)]
+        passing = [each for each in errors if isinstance(each, KvorumError) and each.transient]
+        if not passing:
+            return await self._is_void(problem)
+        try:
+            await self.again(max(passing, key=lambda each: (not each.outcome_known, each.retry_transaction)))
+        except KvorumError as last:
+            pass_on(last)
+            if len(passing) == len(errors):
+                raise
+            return False
+        return True
+
     async def _is_void(self, problem: BaseException) -> bool:
         """Whether the attempt has raised this after outdated reads. Then another begins, however late it is."""
         assert self._transaction is not None, "an attempt was begun"
@@ -110,3 +128,12 @@ class Attempts:
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
         self.leave()
+
+
+def _leaves(problem: BaseException) -> Iterator[BaseException]:
+    """The errors in a group and its groups, or a single error itself."""
+    if isinstance(problem, BaseExceptionGroup):
+        for each in problem.exceptions:
+            yield from _leaves(each)
+    else:
+        yield problem

@@ -28,6 +28,7 @@ DEFAULT_END: Final = b"\xff"
 _SORT_SHARE: Final = 64
 """With fewer new keys than one for so many old ones, inserting each is quicker than sorting."""
 
+_NO_OPERATIONS: Final = Pending([])
 _begin: Final = itemgetter(0)
 
 
@@ -155,10 +156,10 @@ class Overlay:
         """Whether own operations in begin <= key < end make something of the values that the server has."""
         return any(isinstance(written, Pending) for _, written in self.between(family, begin, end))
 
-    def over(self, family: str, key: bytes, found: bytes | None) -> bytes | None:
-        """The value of a key that the server was asked for: its answer and the own operations on it."""
+    def pending(self, family: str, key: bytes) -> Pending:
+        """The own operations so far on a key that the server is asked for, to lay over its answer."""
         written = self._written.get(family, {}).get(key)
-        return written.over(found) if isinstance(written, Pending) else found
+        return written if isinstance(written, Pending) else _NO_OPERATIONS
 
     def between(self, family: str, begin: bytes, end: bytes) -> list[tuple[bytes, Written]]:
         """

@@ -15,7 +15,8 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
-from kvorum_client._base.counters import _IF_JSON, NotACounterError, as_amount
+from kvorum_client._base.counters import _IF_JSON, NotACounterError, as_amount, incremented
+from kvorum_client._base.inline import on_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
 from kvorum_client._calls.watch import watch_request
@@ -23,13 +24,13 @@ from kvorum_client._connections.wire import new_struct, struct_type
 from kvorum_client._transactions.overlay import (
     DEFAULT_END,
     DEFAULT_FAMILY,
-    UNDECIDED,
     ConflictSet,
-    Overlay,
     RangeRead,
     family_name,
     must_be_stampable,
 )
+from kvorum_client._transactions.scopes import Scopes
+from kvorum_client._transactions.turn import Turn
 from kvorum_client.errors import (
     ConflictError,
     InvalidRequestError,
@@ -37,6 +38,7 @@ from kvorum_client.errors import (
     OutcomeUnknownError,
     TransactionClosedError,
     TransactionTooOldError,
+    UnreadableError,
 )
 
 if TYPE_CHECKING:
@@ -46,7 +48,8 @@ if TYPE_CHECKING:
     from kvorum_client._base.arguments import Data
     from kvorum_client._calls.calls import Caller
     from kvorum_client._transactions.contention import Contender
-    from kvorum_client._transactions.overlay import Read
+    from kvorum_client._transactions.overlay import Overlay, Read
+    from kvorum_client._transactions.scopes import Scope
     from kvorum_client.results import KeyValue
 
 PAGE_PAIRS: Final = 10_000
@@ -60,6 +63,9 @@ WATCH_RANGES_MAX: Final = 100
 
 FIND_CONFLICT_S: Final = 1.0
 """How long to look for the key of a conflict that is reported."""
+
+RUN_BUDGETS: Final = 4
+"""How many times the budget of a call a transaction may go on: the changes of many others may come first."""
 
 FIRST_READS_MAX: Final = 8
 """Reads remembered to find out what a transaction collides on."""
@@ -101,12 +107,15 @@ class Transaction:
     A write call that raises, for example because its key is a number, is left out. The other writes remain.
     """
 
+    _given: Scope | None = None
+    """The scope whose view of the transaction this is; see `ScopedView`."""
+
     def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
         self._caller = caller
         self._timeout_s = timeout_s
-        self._overlay = Overlay()
+        self._scopes = Scopes()
         self._conflicts = ConflictSet()
-        self._operations: list[Any] = []
+        self._operations = self._scopes.log.operations
         self._read_version: int | None = None
         self._history: str | None = None
         """A point of the history of that version, once the program has asked for the version."""
@@ -176,7 +185,32 @@ class Transaction:
     @property
     def has_writes(self) -> bool:
         """Whether the transaction has any writes to commit."""
-        return bool(self._operations)
+        return bool(self._scopes.log_of(self._given).operations)
+
+    @property
+    def _overlay(self) -> Overlay:
+        return self._scopes.overlay(self._given)
+
+    # --- joined functions ---------------------------------------------------------------------------------------------
+
+    def _turn(self, patience_s: float | None = None) -> Turn:
+        """Make a block one step of this transaction. By default it waits for its turn as long as `Attempts` retries."""
+        if patience_s is None:
+            patience_s = max(self._timeout_s or 0, RUN_BUDGETS * self._caller.settings.timeout_s)
+        return Turn(self._scopes, self._given, patience_s, lambda: bool(self._asking))
+
+    @property
+    def _has_open_steps(self) -> bool:
+        return len(self._scopes.stack) > 1 and not self.closed
+
+    async def _await_steps(self) -> None:
+        """Wait for the joined functions that other tasks are still running: a commit takes no half of one."""
+        while self._has_open_steps:
+            if self._scopes.depth(self._given):
+                text = "a joined function cannot commit: the transaction commits when the outermost function returns"
+                raise InvalidRequestError(text)
+            with self._turn(self._timeout_s or self._caller.settings.timeout_s) as turn:
+                await on_loop(turn.wait())
 
     # --- reads --------------------------------------------------------------------------------------------------------
 
@@ -311,16 +345,18 @@ class Transaction:
     ) -> list[bytes | None]:
         self._must_be_open()
         name = family_name(family)
-        own = {key: self._overlay.lookup(name, key) for key in keys}
+        overlay = self._overlay
+        own = {key: overlay.lookup(name, key) for key in keys}
         values = {key: value for key, (decided, value) in own.items() if decided}
-        if asked := [key for key in own if key not in values]:
+        pending = {key: overlay.pending(name, key) for key in own if key not in values}
+        if asked := [*pending]:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._begin_read((name, key, key + b"\x00"))
             fields = {"column_family": family, "keys_only": keys_only}
             for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
                 if conflict:
                     self._conflicts.add_key(name, key)
-                values[key] = self._overlay.over(name, key, (found.value or b"") if found.found else None)
+                values[key] = pending[key].over((found.value or b"") if found.found else None)
         return [values[key] for key in keys]
 
     async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
@@ -337,7 +373,8 @@ class Transaction:
 
     def size(self) -> tuple[int, int]:
         """Return the number of writes so far, and the total bytes of their keys and values."""
-        return len(self._operations), sum(len(each.key) + len(each.value or b"") for each in self._operations)
+        operations = self._scopes.log_of(self._given).operations
+        return len(operations), sum(len(each.key) + len(each.value or b"") for each in operations)
 
     def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
         """Return whether this transaction's writes alone determine a key's value, and if so, that value."""
@@ -350,15 +387,17 @@ class Transaction:
         key = as_bytes("key", key)
         check_family(family)
         name = family_name(family)
-        decided, value = self._overlay.lookup(name, key)
+        overlay = self._overlay
+        decided, value = overlay.lookup(name, key)
         if decided:
             return value
+        pending = overlay.pending(name, key)
         if conflict:
             await self._begin_read((name, key, key + b"\x00"))
         found = await self._stored(key, family)
         if conflict:
             self._conflicts.add_key(name, key)
-        return self._overlay.over(name, key, found)
+        return pending.over(found)
 
     async def _get_range(
         self,
@@ -376,16 +415,17 @@ class Transaction:
         check_family(family)
         name = family_name(family)
         stop = DEFAULT_END if end is None else end
+        overlay = self._overlay
         read = RangeRead(
-            self._overlay.between(name, begin, stop),
+            overlay.between(name, begin, stop),
             begin,
             stop,
             limit=limit,
             reverse=reverse,
             page_pairs=PAGE_PAIRS,
-            cleared=self._overlay.cleared(name, begin, stop),
+            cleared=overlay.cleared(name, begin, stop),
         )
-        keys_only = keys_only and not self._overlay.needs_values(name, begin, stop)
+        keys_only = keys_only and not overlay.needs_values(name, begin, stop)
         if conflict:
             await self._begin_read((name, begin, stop))
         while (page := read.next_page()) is not None:
@@ -440,21 +480,19 @@ class Transaction:
         value = as_bytes("value", value)
         check_family(family)
         ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
-        self._overlay.write(family_name(family), key, value)
-        self._operations.append(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends))
+        self._scopes.write(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends), self._given)
 
     def _set_plain(self, key: bytes, value: bytes) -> None:
         """Do `set` without options, for a key and a value that need no check."""
         self._must_be_open()
-        self._overlay.write(DEFAULT_FAMILY, key, value)
-        self._operations.append(struct_type("Operation")("set", key, value))
+        self._scopes.write(struct_type("Operation")("set", key, value), self._given)
 
     def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
         """Make a key expire ``ttl_s`` seconds after the commit, or never if that is None. Ignores a missing key."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        self._operations.append(operation("EXPIRE", key, None, family, **binding(None, ttl_s)))
+        self._scopes.write(operation("EXPIRE", key, None, family, **binding(None, ttl_s)), self._given)
 
     def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
         """
@@ -463,15 +501,17 @@ class Transaction:
         The key is not read, so it causes no conflict. If the increment fails, the whole commit fails. A transaction may
         have up to 30 increments; `add` has no such limit.
         """
-        self._operate("INCREMENT", key, as_amount(amount), family, **binding(None, ttl_s))
+        operand, ends = as_amount(amount), binding(None, ttl_s)
+        with contextlib.suppress(UnreadableError):
+            incremented(self.written(key, family=family)[1], operand)  # raises if an own write makes it fail
+        self._operate("INCREMENT", key, operand, family, **ends)
 
     def delete(self, key: Data, *, family: str | None = None) -> None:
         """Delete a key at the commit; this transaction's reads see the deletion at once."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        self._overlay.write(family_name(family), key, None)
-        self._operations.append(operation("delete", key, None, family))
+        self._scopes.write(operation("delete", key, None, family), self._given)
 
     def clear_range(self, begin: Data, end: Data | None, *, family: str | None = None) -> None:
         """
@@ -484,8 +524,7 @@ class Transaction:
         check_family(family)
         if end is not None and begin >= end:
             return
-        self._overlay.clear(family_name(family), begin, end)
-        self._operations.append(operation("CLEAR_RANGE", begin, end or b"", family))
+        self._scopes.write(operation("CLEAR_RANGE", begin, end or b"", family), self._given)
 
     def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
         """
@@ -507,8 +546,7 @@ class Transaction:
             return False
         self._must_be_open()
         operand = _number("amount", amount)
-        self._overlay.operate(DEFAULT_FAMILY, key, "ADD", operand)
-        self._operations.append(operation("ADD_TO_COUNTER", key, operand, None))
+        self._scopes.write(operation("ADD_TO_COUNTER", key, operand, None), self._given)
         self._counters[key] = check
         return True
 
@@ -553,8 +591,7 @@ class Transaction:
         key = as_bytes("key", key)
         operand = as_bytes("operand", operand)
         check_family(family)
-        self._overlay.operate(family_name(family), key, kind, operand)
-        self._operations.append(operation(kind, key, operand, family, **ends))
+        self._scopes.write(operation(kind, key, operand, family, **ends), self._given)
 
     def set_versionstamped_key(
         self,
@@ -572,8 +609,7 @@ class Transaction:
         check_family(family)
         must_be_stampable(key_buffer)
         ends = binding(lease, ttl_s)
-        self._overlay.write_stamped_key(family_name(family), key_buffer)
-        self._operations.append(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
+        self._scopes.write(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends), self._given)
 
     def set_versionstamped_value(self, key: Data, value_buffer: Data, *, family: str | None = None) -> None:
         """Write a value whose last 10 bytes become the versionstamp; see `generated_values` after the commit."""
@@ -582,8 +618,7 @@ class Transaction:
         value_buffer = as_bytes("value_buffer", value_buffer)
         check_family(family)
         must_be_stampable(value_buffer)
-        self._overlay.write(family_name(family), key, UNDECIDED)
-        self._operations.append(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
+        self._scopes.write(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family), self._given)
 
     def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
         """Add a key to the read conflict set, as if the transaction had read it."""
@@ -697,7 +732,7 @@ class Transaction:
 
     async def commit(self) -> int:
         """
-        Apply all writes atomically, at one version. Waits for reads that are still in flight.
+        Apply all writes atomically, at one version. Waits for reads and joined functions that are still under way.
 
         Returns:
             The commit version. Without writes, the read version, or 0 if nothing was read.
@@ -708,6 +743,8 @@ class Transaction:
             KvorumError: An earlier read failed with this error; nothing was written.
             TransactionClosedError: The transaction was already committed or cancelled; this call changed nothing.
         """
+        if self._has_open_steps:
+            await self._await_steps()
         self._must_be_open()
         self.closed = True
         try:
@@ -776,9 +813,9 @@ class Transaction:
 
     async def _checked_here(self) -> list[Any]:
         """The cluster has found a value that is no counter: raise what its check does, or give plain additions."""
-        found = await look_up(self._ask, [*self._counters], {"consistency": "read_index"})
-        for check, each in zip(self._counters.values(), found, strict=True):
-            check(each.value)
+        keys = [*dict.fromkeys(each.key for each in self._operations if each.type == "ADD_TO_COUNTER")]
+        for key, found in zip(keys, await look_up(self._ask, keys, {"consistency": "read_index"}), strict=True):
+            self._counters[key](found.value)
         return [
             operation("ADD", each.key, each.value, None) if each.type == "ADD_TO_COUNTER" else each
             for each in self._operations

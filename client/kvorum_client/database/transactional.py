@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import functools
 import inspect
+from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
 from kvorum_client.database._aio.aio import AsyncDatabase
 from kvorum_client.database._aio.aio_transaction import AsyncTransaction
+from kvorum_client.database._aio.pending import Step
 from kvorum_client.database._blocking.blocking import Database
 from kvorum_client.database._blocking.blocking_transaction import Transaction
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable
 
 P = ParamSpec("P")
 S = TypeVar("S")
@@ -56,9 +58,12 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
 
         move(db, "ana", "bo", 5)
 
-    The function may run several times, so it must have no side effects outside the transaction. When it is called with
-    a transaction, it joins that transaction. For an `AsyncDatabase`, write ``async def``. The database may be any
-    argument, so methods can be decorated too; the first database or transaction counts.
+    The function may run several times, so it must have no side effects outside the transaction. For an `AsyncDatabase`,
+    write ``async def``. The database may be any argument, so methods can be decorated too; the first database or
+    transaction counts.
+
+    When the function is called with a transaction, it joins that transaction. Joined functions take turns. If one
+    raises, its writes are undone, and its caller may go on.
 
     Raises:
         TypeError: The function is a generator, or it is called without a database or a transaction.
@@ -73,8 +78,10 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
     def called(*arguments: Any, **options: Any) -> Any:
         places: list[tuple[int | str, Any]] = [*enumerate(arguments), *options.items()]
         for place, argument in places:
-            if isinstance(argument, Transaction | AsyncTransaction):
-                return function(*arguments, **options)
+            if isinstance(argument, AsyncTransaction):
+                return _join_async(argument, function, arguments, options)
+            if isinstance(argument, Transaction):
+                return argument._step(functools.partial(_call_with, function, place, arguments, options))  # noqa: SLF001 - of this package
             if isinstance(argument, Database | AsyncDatabase):
                 return _run(argument, function, place, arguments, options)
         msg = f"{function.__qualname__} is a transaction: call it with a database or a transaction"
@@ -90,8 +97,24 @@ def _run(
 
     @functools.wraps(function)  # errors name the program's function
     def body(tr: Any) -> Any:
-        if isinstance(place, str):
-            return function(*arguments, **{**options, place: tr})
-        return function(*arguments[:place], tr, *arguments[place + 1 :], **options)
+        return _call_with(function, place, arguments, options, tr)
 
     return db.run(body)
+
+
+def _call_with(
+    function: Callable[..., Any], place: int | str, arguments: tuple[Any, ...], options: dict[str, Any], stand_in: Any
+) -> Any:
+    """Call the function with one argument replaced."""
+    if isinstance(place, str):
+        return function(*arguments, **{**options, place: stand_in})
+    return function(*arguments[:place], stand_in, *arguments[place + 1 :], **options)
+
+
+def _join_async(
+    tr: AsyncTransaction, function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]
+) -> Any:
+    """A plain ``def`` that only writes is done at once. Any other function returns a coroutine, which takes a turn."""
+    with tr.client._scopes.savepoint(tr.client._given):  # noqa: SLF001 - of this package
+        result = function(*arguments, **options)
+    return Step(tr.client, result) if isinstance(result, Coroutine) else result

@@ -254,6 +254,7 @@ class Jobs:
     async def finish(self, tr: Transaction, claim: Claim, claimed: int | None = None) -> None:
         """Remove a claimed job, unless the transaction does so already. The version of a recent claim spares a read."""
         if not tr.written(claim.key)[0]:
+            claim.fails_with = None  # a joined function may have failed the job, and was undone
             await self._let_go(tr, claim, claimed)
             self._forget(tr, claim.record, claim.record.get("remember", 0))
             self._count(tr, "done", 1)

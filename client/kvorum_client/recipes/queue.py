@@ -184,7 +184,7 @@ class AsyncQueue:
             JobLostError: The job was already finished or requeued. The commit raises this, and writes nothing.
         """
         claim = self._jobs.claim_of(job)
-        if claim.transaction is not None and claim.transaction is not getattr(tr, "client", None):
+        if claim.transaction is not None and claim.transaction != getattr(tr, "client", None):
             msg = "work finishes a job itself, together with the handler's writes: just return from the handler"
             raise ValueError(msg)
         return self._within(tr, "finish", partial(self._jobs.finish, claim=claim))
@@ -201,7 +201,7 @@ class AsyncQueue:
         """
         claim = self._jobs.claim_of(job)
         handled = claim.transaction
-        if tr is not None and handled is not None and handled is not getattr(tr, "client", None):
+        if tr is not None and handled is not None and handled != getattr(tr, "client", None):
             msg = "a job of work fails together with the transaction that its handler was given, or alone"
             raise ValueError(msg)
 

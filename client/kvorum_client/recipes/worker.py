@@ -129,7 +129,7 @@ class Worker:
             self._in_handler = False
             if not await self._settle(job, claim, problem, raised=raised):
                 return False
-        return not claim.failed and claim.fails_with is not claim.transaction
+        return not claim.failed and claim.fails_with != claim.transaction
 
     async def _settle(self, job: Job, claim: Claim, problem: BaseException, *, raised: bool) -> bool:
         """Fail the job or give it back; True if it has turned out to be committed. ``raised``: by its handler."""

@@ -447,6 +447,8 @@ class AsyncDatabase:
                 result.close()
                 msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
                 raise TypeError(msg)
+            if transaction._has_open_steps:  # noqa: SLF001 - of this package
+                await transaction._await_steps()  # noqa: SLF001 - of this package
             must_have_begun(writes)
             await tr.check_numbers()
             return result

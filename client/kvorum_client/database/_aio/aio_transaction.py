@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kvorum_client._base.inline import on_loop
 from kvorum_client._calls.batches import operation
+from kvorum_client._transactions.scoped_view import ScopedView
 from kvorum_client._transactions.transaction import takes_one_request
 from kvorum_client.database._aio.codecs import (
     JsonCodec,
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum_client._api.client import KvorumClient
+    from kvorum_client._transactions.scopes import Scope
     from kvorum_client._transactions.transaction import SnapshotReads
     from kvorum_client._transactions.transaction import Transaction as ClientTransaction
     from kvorum_client.database._aio.codecs import Codec
@@ -100,6 +102,10 @@ class AsyncTransaction(AsyncReadTransaction):
     def with_codec(self, codec: Codec | str) -> AsyncTransaction:
         """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted, self._writes)
+
+    def _within(self, scope: Scope) -> AsyncTransaction:
+        """Return a view of this transaction that works in a scope, whichever thread uses it."""
+        return AsyncTransaction(ScopedView(self.client, scope), self.space, self.codec, self._counted, self._writes)
 
     @property
     def snapshot(self) -> AsyncReadTransaction:
@@ -253,7 +259,8 @@ class AsyncTransaction(AsyncReadTransaction):
         """
         if not self._counted or self.client.closed:
             return
-        counted = self._counted.copy()
+        added = {each.key for each in self.client._operations if each.type == "ADD"}  # noqa: SLF001 - of this package
+        counted = {key: each for key, each in self._counted.items() if key in added}  # the others were undone
         self._counted.clear()
 
         async def read() -> list[bytes | None]:

@@ -120,8 +120,8 @@ def bounds_to_clear(**bounds: Bound) -> dict[str, Key]:
     given = {name: bound for name, bound in bounds.items() if bound is not ...}
     for name, bound in given.items():
         parts = [*bound] if isinstance(bound, tuple | list) else [bound]
-        limiting = parts[-1:] if name == "prefix" else parts
-        if bound is None or all(isinstance(part, str | bytes) and not part for part in limiting):
+        is_empty = parts[-1:] in ([""], [b""]) if name == "prefix" else parts in ([], [""], [b""])
+        if bound is None or is_empty:
             msg = (
                 f"clear got {name}={bound!r}: is a variable not set? If you mean no such limit, leave {name} out: "
                 'clear("user") deletes all keys below "user", and clear() deletes all keys'

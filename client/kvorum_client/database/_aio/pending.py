@@ -1,14 +1,19 @@
-"""Calls in a transaction that do no harm if ``await`` is forgotten."""
+"""The coroutines that a transaction's calls return. They do no harm if ``await`` is forgotten."""
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import inspect
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
+from kvorum_client._base.inline import on_loop
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
+
+    from kvorum_client._transactions.transaction import Transaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -63,6 +68,44 @@ class MayBeAwaited(Pending[T]):
         return self._check()
 
 
+class Step(Pending[T]):
+    """
+    A coroutine that is one step of a transaction: it waits for its turn, and is undone if it raises.
+
+    It wraps the work only when it starts. So a step that is cancelled before that closes the work, and Python does not
+    warn of a forgotten ``await``.
+    """
+
+    __slots__ = ("_transaction",)
+
+    def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T]) -> None:
+        self._work = work
+        self._transaction: Transaction | None = transaction
+        """None once it has started."""
+
+    def _started(self) -> Coroutine[Any, Any, T]:
+        if self._transaction is not None:
+            self._work, self._transaction = _in_turn(self._transaction, self._work), None
+        return self._work
+
+    def __await__(self) -> Generator[Any, Any, T]:
+        return self._started().__await__()
+
+    def send(self, value: Any) -> Any:
+        """Do what a coroutine does."""
+        return self._started().send(value)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._work, name)  # libraries ask a task's coroutine for its name and its frame
+
+
+async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T]) -> T:
+    with contextlib.closing(work), transaction._turn() as turn:  # noqa: SLF001 - of this package
+        if turn.must_wait:
+            await on_loop(turn.wait())
+        return await work
+
+
 def must_have_begun(writes: list[Any]) -> None:
     """Refuse to commit without one of these coroutines, which write only if they are awaited."""
     forgotten = [write for write in writes if inspect.getcoroutinestate(write) == inspect.CORO_CREATED]
@@ -86,13 +129,13 @@ def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Corouti
 
 
 def writes_if_awaited(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-    """Like `to_await`, and note the call in its transaction for `must_have_begun`."""
+    """Have an async method return a `Step`, and note the call in its transaction for `must_have_begun`."""
 
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         transaction: Any = arguments[0]
         work = method(*arguments, **options)
         transaction._writes.append(work)  # noqa: SLF001 - this is a method of it
-        return Pending(work)
+        return Step(transaction.client, work)
 
     return called

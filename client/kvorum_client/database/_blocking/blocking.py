@@ -374,14 +374,6 @@ class Database:
             first._runs(body, may_skip_quorum=True)  # noqa: SLF001 - of this package
             return attempts, AsyncTransaction(first, db.space, db.codec)
 
-        async def begun_again(problem: KvorumError) -> AsyncTransaction:
-            try:
-                await attempts.again(problem)
-            except ConflictError as lost:
-                db.name_conflict(lost)
-                raise
-            return AsyncTransaction(attempts.begin(), db.space, db.codec)
-
         async def finished() -> None:
             await transaction.check_numbers()
             await transaction.client.finish()
@@ -396,17 +388,21 @@ class Database:
                 try:
                     result = body(Transaction(transaction, thread))
                     _must_have_run(body, result)
+                    if transaction.client._has_open_steps:  # noqa: SLF001 - of this package
+                        thread.call(transaction.client._await_steps())  # noqa: SLF001 - of this package
                     thread.run(finished())
                 except KvorumError as problem:
                     pass_on(problem)
-                    transaction = thread.run(begun_again(problem))
+                    thread.run(attempts.again(problem))
                 except (Exception, SystemExit) as problem:
-                    if not thread.run(attempts._is_void(problem)):  # noqa: SLF001 - of this package
+                    if not thread.run(attempts._goes_on_after(problem)):  # noqa: SLF001 - of this package
                         raise
-                    transaction = AsyncTransaction(attempts.begin(), db.space, db.codec)
                 else:
                     return result
-        except BaseException:
+                transaction = AsyncTransaction(attempts.begin(), db.space, db.codec)
+        except BaseException as problem:
+            if isinstance(problem, ConflictError):
+                db.name_conflict(problem)
             thread.run(left())
             raise
 

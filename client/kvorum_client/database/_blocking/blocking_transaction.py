@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kvorum_client.database._aio.given import keys_of
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine, Iterable
+    from collections.abc import Callable, Coroutine, Iterable
 
     from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, AsyncTransaction
     from kvorum_client.database._aio.codecs import Codec
@@ -30,6 +30,10 @@ class OneAtATime:
         """See `LoopThread.run`."""
         with self._lock:
             return self._loop_thread.run(work)
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """See `LoopThread.call`. Other threads go on meanwhile, so this is for waiting for them."""
+        return self._loop_thread.call(work)
 
 
 class ReadTransaction:
@@ -78,6 +82,16 @@ class Transaction(ReadTransaction):
         """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return Transaction(self.transaction.with_codec(codec), self._thread)
 
+    def _step(self, function: Callable[[Transaction], T]) -> T:
+        """Call a function as one step of the transaction, with a view of its own. It waits outside of `OneAtATime`."""
+        with self.transaction.client._turn() as turn:  # noqa: SLF001 - of this package
+            if turn.must_wait:
+                self._thread.call(turn.wait())
+            return function(Transaction(self.transaction._within(turn.scope), self._thread))  # noqa: SLF001 - one class in two faces
+
+    def _run_step(self, call: Callable[[AsyncTransaction], Coroutine[Any, Any, T]]) -> T:
+        return self._step(lambda own: self._thread.run(call(own.transaction)))
+
     @property
     def snapshot(self) -> ReadTransaction:
         """Snapshot reads: they see the same data as other reads of the transaction, but cause no conflicts."""
@@ -112,7 +126,7 @@ class Transaction(ReadTransaction):
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> bool:
         """Set a key only if it does not exist, and return whether it was set. Reads the key, so it can conflict."""
-        return self._thread.run(self.transaction.set_if_absent(key, value, ttl=ttl, lease=lease))
+        return self._run_step(lambda tr: tr.set_if_absent(key, value, ttl=ttl, lease=lease))
 
     def compare_and_set(
         self,
@@ -129,12 +143,13 @@ class Transaction(ReadTransaction):
 
         ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key.
         """
-        swap = self.transaction.compare_and_set(key, expected, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
-        return self._thread.run(swap)
+        return self._run_step(
+            lambda tr: tr.compare_and_set(key, expected, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
+        )
 
     def remove(self, key: Key) -> bool:
         """Delete a key, and return whether it existed. Reads the key, so it can conflict."""
-        return self._thread.run(self.transaction.remove(key))
+        return self._run_step(lambda tr: tr.remove(key))
 
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False

@@ -12,7 +12,7 @@ from datetime import datetime
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from kvorum_client._toolkit import refuses_plain_pickle
+from kvorum_client._toolkit import Step, refuses_plain_pickle
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
 from kvorum_client.recipes import jobs
@@ -209,9 +209,10 @@ class Task(Generic[P, R]):
         The handle's ``result()`` waits for the result. For a delay, a priority or a transaction, see `using`.
         """
         job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
-        if tr is not None:
-            must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
-        return self.app.connection.run(self._put(job, tr and tr.transaction))
+        if tr is None:
+            return self.app.connection.run(self._put(job, None))
+        must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
+        return self.app.connection.run(Step(tr.transaction.client, self._put(job, tr.transaction)))
 
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """

@@ -7,6 +7,7 @@ from datetime import UTC
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvorum_client._toolkit import Step
 from kvorum_client.database import AsyncTransaction, Transaction
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.checks import must_be
@@ -214,9 +215,10 @@ class ScheduleCalls:
         return await step(self.store, tr.client)
 
     def _now(self, step: Callable[..., Awaitable[T]], tr: Transaction | None) -> T:
-        if tr is not None:
-            must_be(tr, Transaction, "this needs the tr of a blocking db.run; in async code, await the async call")
-        return self.connection.run(self._step(step, None if tr is None else tr.transaction))
+        if tr is None:
+            return self.connection.run(self._step(step, None))
+        must_be(tr, Transaction, "this needs the tr of a blocking db.run; in async code, await the async call")
+        return self.connection.run(Step(tr.transaction.client, self._step(step, tr.transaction)))
 
     def _later(
         self, call: str, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None

@@ -11,14 +11,14 @@ import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import around_write
+from kvorum_client._toolkit import Turn
 from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
 from kvorum_client.toolkit import monotonic
 from kvorum_idl import _clock
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable
     from types import FrameType
 
     from kvorum_client.tasks._stored.records import JobInfo
@@ -57,6 +57,12 @@ def _call_with_transaction(innermost: FrameType | None) -> FrameType | None:
     return None
 
 
+def _changes_turns(innermost: FrameType | None) -> bool:
+    """Whether a joined function is just beginning or ending. The next signal comes at a better moment."""
+    ours = (frame for frame, _ in traceback.walk_stack(innermost) if _is_ours(frame))
+    return any(isinstance(frame.f_locals.get("self"), Turn) for frame in ours)
+
+
 def _on_return(call: FrameType, then: Callable[[], None]) -> None:
     """A loop of short calls is nearly always inside of one, so another signal would rarely come between two."""
 
@@ -78,8 +84,6 @@ class SoftTimeout(Stopwatch):
         self._is_armed = False
         """The task runs, and has not been interrupted yet."""
         self._is_due = False
-        self._writes = 0
-        """The calls of an async task that are changing its transaction."""
 
     def _left_s(self) -> float:
         return SLOW_S if (deadline := self.deadline) is None else deadline - self._clock()
@@ -93,7 +97,7 @@ class SoftTimeout(Stopwatch):
             raise self._error()
 
     def _interrupt(self, _: int, frame: FrameType | None) -> None:
-        if self._is_armed and self._is_due:
+        if self._is_armed and self._is_due and not _changes_turns(frame):
             call = _call_with_transaction(frame)
             self._raise() if call is None else _on_return(call, self._raise)
 
@@ -127,17 +131,6 @@ class SoftTimeout(Stopwatch):
             over.set()
             timer.join()
 
-    async def _whole(self, write: Coroutine[Any, Any, Any]) -> Any:
-        """The cancellation comes before this write or after it."""
-        with contextlib.closing(write):
-            while self._is_armed and self._is_due:  # noqa: ASYNC110 - the cancellation usually ends this wait
-                await asyncio.sleep(AGAIN_S)
-            self._writes += 1
-            try:
-                return await write
-            finally:
-                self._writes -= 1
-
     async def acall(self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any) -> Any:
         """The task sees CancelledError; if it lets that out, the attempt fails with SoftTimeoutError."""
         loop, timeout = asyncio.get_running_loop(), asyncio.timeout(None)
@@ -145,19 +138,16 @@ class SoftTimeout(Stopwatch):
 
         def watch() -> None:
             nonlocal timer
-            self._is_due |= (left_s := self._left_s()) <= 0
-            if timeout.expired():
-                self._is_armed = False
-                return
-            if self._is_due and not self._writes:
+            if (left_s := self._left_s()) > 0:
+                timer = loop.call_later(left_s, watch)
+            else:
                 self._job.soft_timed_out = True
                 timeout.reschedule(0)
-            timer = loop.call_later(AGAIN_S if self._is_due else left_s, watch)
 
         self.mark("start")
-        self._is_armed, self._is_due, self._job.soft_timed_out = True, False, False
+        self._job.soft_timed_out = False
         timer = loop.call_later(self.seconds, watch)
-        token, wrapping = _present.set(self), around_write.set(self._whole)
+        token = _present.set(self)
         _on_loop.add(self)
         try:
             async with timeout:
@@ -167,9 +157,7 @@ class SoftTimeout(Stopwatch):
                 raise self._error().with_traceback((problem.__cause__ or problem).__traceback__) from None
             raise
         finally:
-            self._is_armed = False
             timer.cancel()
             _on_loop.discard(self)
             with contextlib.suppress(ValueError):  # closed by the garbage collector
                 _present.reset(token)
-                around_write.reset(wrapping)

@@ -329,7 +329,7 @@ def test_ranges_go_from_key_to_key_or_by_text(db, once, span, inside):
     assert once(db.keys, **span) == db.run(lambda tr: tr.keys(**span)) == inside
     assert [*db.keys(**span, reverse=True, limit=2)] == inside[::-1][:2]
     assert once(db.count, **span) == db.run(lambda tr: tr.count(**span)) == len(inside)
-    db.clear(**span)
+    db.clear(**({} if span == {"prefix": ""} else span))  # `clear` refuses an empty prefix
     assert keys(db.items()) == [key for key in STORED if key not in inside]
 
 

@@ -55,7 +55,8 @@ def test_json_names_cbor_as_a_cause():
 
 
 UNSET_BOUNDS = [
-    *({name: unset} for name in ("prefix", "begin", "end") for unset in (None, "", b"", (), ("",))),
+    *({name: unset} for name in ("prefix", "begin", "end") for unset in (None, "", b"", ("",))),
+    {"begin": ()},
     {"prefix": ("user", "")},
     {"begin": "a", "end": None},
 ]

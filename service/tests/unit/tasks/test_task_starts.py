@@ -91,7 +91,7 @@ def test_soft_timeout_waits_for_a_blocking_enqueue(app, kvorum_tasks, monkeypatc
 
 
 @simulated
-async def test_soft_timeout_waits_for_an_async_enqueue(site, monkeypatch):
+async def test_soft_timeout_undoes_half_an_async_enqueue(site, monkeypatch):
     """The time is up between a follower's record and its links."""
     program, link, whole = await Program(site, "a").work(), joins.link, []
     first = await program.nap.using(queue="idle").aenqueue(0)
@@ -108,7 +108,7 @@ async def test_soft_timeout_waits_for_an_async_enqueue(site, monkeypatch):
 
     monkeypatch.setattr(joins, "link", slowly)
     await (await program.app.task(crawl, name="crawl", soft_timeout=1).aenqueue()).aresult(30)
-    assert (len(whole), (await program.app.queue("idle").astats())[:2]) == (1, (2, 1))
+    assert (len(whole), (await program.app.queue("idle").astats())[:2]) == (0, (2, 0))
 
 
 def test_unfit_reports_cost_one_warning(app, kvorum_tasks, caplog):

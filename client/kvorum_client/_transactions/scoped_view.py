@@ -1,0 +1,27 @@
+"""A transaction as a blocking joined function gets it, so that the threads which it starts work in its scope."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvorum_client._transactions.transaction import Transaction
+
+if TYPE_CHECKING:
+    from kvorum_client._transactions.scopes import Scope
+
+
+class ScopedView(Transaction):
+    """It shares all attributes but the scope with its transaction, and equals it."""
+
+    __slots__ = ("_given", "_whole")
+
+    def __init__(self, transaction: Transaction, scope: Scope) -> None:
+        self.__dict__ = transaction.__dict__
+        self._given = scope
+        self._whole: Transaction = transaction._whole if isinstance(transaction, ScopedView) else transaction  # noqa: SLF001 - another view
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Transaction) and other.__dict__ is self.__dict__
+
+    def __hash__(self) -> int:
+        return hash(self._whole)

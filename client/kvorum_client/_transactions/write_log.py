@@ -1,0 +1,60 @@
+"""The writes of a transaction in their order, and what its reads make of them. Pure: no I/O, no clock."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import Any
+
+from kvorum_client._base.counters import CounterOverflowError, NotACounterError
+from kvorum_client._transactions.overlay import UNDECIDED, Overlay, family_name
+
+
+class WriteLog:
+    """A write only appends its operation. The overlay takes that in at the next read, so a savepoint is a length."""
+
+    __slots__ = ("_applied", "_overlay", "operations")
+
+    def __init__(self, operations: list[Any]) -> None:
+        self.operations = operations
+        """As the commit sends them."""
+        self._overlay: Overlay | None = None
+        self._applied = 0
+        """How many of the operations the overlay has taken in."""
+
+    def overlay(self) -> Overlay:
+        """What all the operations make of the keys."""
+        # Safety: if a signal's handler raises halfway, the next call begins with a new overlay.
+        overlay, self._overlay = self._overlay, None
+        if overlay is None:
+            overlay, self._applied = Overlay(), 0
+        for step in self.operations[self._applied :]:
+            _apply(overlay, step)
+            self._applied += 1
+        self._overlay = overlay
+        return overlay
+
+    def cut(self, length: int) -> None:
+        """Undo all but the first operations."""
+        if self._applied > length:
+            self._overlay = None
+        del self.operations[length:]
+
+
+def _apply(overlay: Overlay, step: Any) -> None:
+    family = family_name(step.column_family)
+    match step.type:
+        case "set" | "SET_KEEP_TTL" | "delete":
+            overlay.write(family, step.key, step.value)
+        case "CLEAR_RANGE":
+            overlay.clear(family, step.key, step.value or None)
+        case "SET_VERSIONSTAMPED_KEY":
+            overlay.write_stamped_key(family, step.key)
+        case "SET_VERSIONSTAMPED_VALUE":
+            overlay.write(family, step.key, UNDECIDED)
+        case "ADD_TO_COUNTER":
+            overlay.operate(family, step.key, "ADD", step.value)
+        case "INCREMENT":
+            with contextlib.suppress(NotACounterError, CounterOverflowError):  # the commit raises it
+                overlay.operate(family, step.key, "INCREMENT", step.value)
+        case kind if kind != "EXPIRE":
+            overlay.operate(family, step.key, kind, step.value)
