@@ -84,8 +84,11 @@ class Scopes:
 
     def write(self, operation: Any, given: Scope | None) -> None:
         """Add a write of the calling code."""
+        if not self.stack:  # the usual case; Python changes threads at no point between this test and the append
+            self.log.operations.append(operation)
+            return
         with self._mutex:
-            (self.log_of(given) if self.stack else self.log).operations.append(operation)
+            self.log_of(given).operations.append(operation)
 
     def overlay(self, given: Scope | None) -> Overlay:
         """The writes that the calling code sees."""

@@ -6,7 +6,7 @@ import contextlib
 from typing import Any
 
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
-from kvorum_client._transactions.overlay import UNDECIDED, Overlay, family_name
+from kvorum_client._transactions.overlay import DEFAULT_FAMILY, UNDECIDED, Overlay
 
 
 class WriteLog:
@@ -27,9 +27,9 @@ class WriteLog:
         overlay, self._overlay = self._overlay, None
         if overlay is None:
             overlay, self._applied = Overlay(), 0
-        for step in self.operations[self._applied :]:
-            _apply(overlay, step)
-            self._applied += 1
+        if new := self.operations[self._applied :]:
+            _apply(overlay, new)
+            self._applied += len(new)
         self._overlay = overlay
         return overlay
 
@@ -40,21 +40,22 @@ class WriteLog:
         del self.operations[length:]
 
 
-def _apply(overlay: Overlay, step: Any) -> None:
-    family = family_name(step.column_family)
-    match step.type:
-        case "set" | "SET_KEEP_TTL" | "delete":
-            overlay.write(family, step.key, step.value)
-        case "CLEAR_RANGE":
-            overlay.clear(family, step.key, step.value or None)
-        case "SET_VERSIONSTAMPED_KEY":
-            overlay.write_stamped_key(family, step.key)
-        case "SET_VERSIONSTAMPED_VALUE":
-            overlay.write(family, step.key, UNDECIDED)
-        case "ADD_TO_COUNTER":
-            overlay.operate(family, step.key, "ADD", step.value)
-        case "INCREMENT":
-            with contextlib.suppress(NotACounterError, CounterOverflowError):  # the commit raises it
-                overlay.operate(family, step.key, "INCREMENT", step.value)
-        case kind if kind != "EXPIRE":
-            overlay.operate(family, step.key, kind, step.value)
+def _apply(overlay: Overlay, operations: list[Any]) -> None:
+    for step in operations:
+        family = step.column_family or DEFAULT_FAMILY
+        match step.type:
+            case "set" | "SET_KEEP_TTL" | "delete":
+                overlay.write(family, step.key, step.value)
+            case "CLEAR_RANGE":
+                overlay.clear(family, step.key, step.value or None)
+            case "SET_VERSIONSTAMPED_KEY":
+                overlay.write_stamped_key(family, step.key)
+            case "SET_VERSIONSTAMPED_VALUE":
+                overlay.write(family, step.key, UNDECIDED)
+            case "ADD_TO_COUNTER":
+                overlay.operate(family, step.key, "ADD", step.value)
+            case "INCREMENT":
+                with contextlib.suppress(NotACounterError, CounterOverflowError):  # the commit raises it
+                    overlay.operate(family, step.key, "INCREMENT", step.value)
+            case kind if kind != "EXPIRE":
+                overlay.operate(family, step.key, kind, step.value)

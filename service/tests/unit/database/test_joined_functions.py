@@ -246,7 +246,7 @@ async def test_cancelled_functions_are_undone_and_give_up_their_turns(db):
 async def test_a_function_that_returns_copies_nothing(db, monkeypatch):
     """Each write is laid over the reads once, however many functions follow."""
     applied, apply = [], write_log._apply
-    monkeypatch.setattr(write_log, "_apply", lambda overlay, step: applied.append(step) or apply(overlay, step))
+    monkeypatch.setattr(write_log, "_apply", lambda overlay, steps: applied.extend(steps) or apply(overlay, steps))
 
     async def body(tr):
         tr.set("ana", 1000)

@@ -90,6 +90,25 @@ def test_soft_timeout_waits_for_a_blocking_enqueue(app, kvorum_tasks, monkeypatc
     assert app.queue("pages").stats().waiting == len(app.queue("pages").jobs("waiting"))
 
 
+def test_soft_timeout_interrupts_joined_functions_cleanly(app, kvorum_tasks):
+    """It comes at any point of a loop of them, and the task still commits whole ones."""
+
+    @kvorum.transactional
+    def look(tr):
+        tr.get("stock")
+
+    @app.task(soft_timeout=0.01, attempts=1)
+    def poll(tr):
+        tr.set("stock", 1)
+        with contextlib.suppress(kvorum.SoftTimeoutError):
+            while True:
+                look(tr)
+
+    polls = [poll.enqueue() for _ in range(20)]
+    kvorum_tasks.run(app)
+    assert {job.info().state for job in polls} == {"done"}
+
+
 @simulated
 async def test_soft_timeout_undoes_half_an_async_enqueue(site, monkeypatch):
     """The time is up between a follower's record and its links."""
