@@ -21,6 +21,7 @@ from kvorum_client.database._aio.codecs import codec_named, decode_value, encode
 from kvorum_client.database._aio.embedded import never_own
 from kvorum_client.database._aio.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
 from kvorum_client.database._aio.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database._aio.pending import noted_step
 from kvorum_client.database._aio.url import parse
 from kvorum_client.database._blocking.bridge import Bridge
 from kvorum_client.subspace import Key
@@ -111,8 +112,7 @@ def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, 
     `AsyncDatabase.run` refuses to commit if the coroutine was never awaited. The error calls it ``name``.
     """
     cast("Any", write).__name__ = name
-    tr._writes.append(write)  # noqa: SLF001 - of this package
-    return _toolkit.Step(tr.client, write)
+    return noted_step(tr, write)
 
 
 def new_lock(

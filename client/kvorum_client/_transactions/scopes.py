@@ -51,15 +51,19 @@ class Scope:
         self.wake: Callable[[], object] | None = None
         """Tells its caller that it waits no longer."""
 
-    def heir(self) -> Scope:
-        """The open scope that its code belongs to: a task may outlive the function that has started it."""
-        scope: Scope | None = self
-        while scope is not None and scope.state != "undone":
-            if scope.state == "open":
-                return scope
+    def nearest(self) -> Scope:
+        """The open or undone scope that its code belongs to: a task may outlive the function that has started it."""
+        scope = self
+        while scope.state in {"waiting", "returned"} and scope.parent is not None:
             scope = scope.parent
-        text = "this call belongs to a joined function that has raised, so its writes were undone"
-        raise TransactionClosedError(text)
+        return scope
+
+    def heir(self) -> Scope:
+        """Like `nearest`, but raises if that was undone."""
+        if (scope := self.nearest()).state == "undone":
+            text = "this call belongs to a joined function that has raised, so its writes were undone"
+            raise TransactionClosedError(text)
+        return scope
 
     def become(self, state: Literal["open", "undone"]) -> None:
         """Change the state, and end the wait for a turn."""
@@ -100,13 +104,16 @@ class Scopes:
         with self._mutex:
             return self._log_at(self.depth(given))
 
+    def of_context(self) -> Scope | None:
+        """The scope that the calling context has entered, if any."""
+        return entered.get().get(self.stack[0]) if self.stack else None
+
     def depth(self, given: Scope | None) -> int:
         """The place of the calling code's scope in the stack."""
         with self._mutex:
             if not self.stack:
                 return 0
-            bottom = self.stack[0]
-            depth = self.stack.index(entered.get().get(bottom, bottom).heir())
+            depth = self.stack.index((self.of_context() or self.stack[0]).heir())
             return depth if given is None else max(depth, self.stack.index(given.heir()))
 
     def _log_at(self, depth: int) -> WriteLog:

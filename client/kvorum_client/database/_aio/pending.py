@@ -106,11 +106,20 @@ async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T]) -> T:
         return await work
 
 
+def noted_step(tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:
+    """Make a write a `Step` of an `AsyncTransaction`, and note it there for `must_have_begun`."""
+    tr._writes.append((write, tr.client._scopes.of_context()))  # noqa: SLF001 - of this package
+    return Step(tr.client, write)
+
+
 def must_have_begun(writes: list[Any]) -> None:
-    """Refuse to commit without one of these coroutines, which write only if they are awaited."""
-    forgotten = [write for write in writes if inspect.getcoroutinestate(write) == inspect.CORO_CREATED]
-    for write in forgotten:
-        write.close()
+    """Refuse to commit without a write that nobody has awaited, unless its joined function was undone."""
+    forgotten = []
+    for write, scope in writes:
+        if inspect.getcoroutinestate(write) == inspect.CORO_CREATED:
+            write.close()
+            if scope is None or scope.nearest().state != "undone":
+                forgotten.append(write)
     if forgotten:
         name = forgotten[0].__name__
         call = name if "." in name else f"tr.{name}"
@@ -129,13 +138,10 @@ def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Corouti
 
 
 def writes_if_awaited(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
-    """Have an async method return a `Step`, and note the call in its transaction for `must_have_begun`."""
+    """Have an async method of a transaction return a `noted_step`."""
 
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
-        transaction: Any = arguments[0]
-        work = method(*arguments, **options)
-        transaction._writes.append(work)  # noqa: SLF001 - this is a method of it
-        return Step(transaction.client, work)
+        return noted_step(arguments[0], method(*arguments, **options))
 
     return called

@@ -206,6 +206,19 @@ async def test_writes_through_the_callers_view_are_undone_too(db):
     assert await everything(db) == {}
 
 
+async def test_a_failed_function_need_not_have_awaited_its_writes(db):
+    def book(*seats):
+        return lambda tr: asyncio.gather(*(tr.set_if_absent(int(seat), "Ana") for seat in seats))
+
+    async def body(tr):
+        with pytest.raises(ValueError, match="aisle"):
+            await join(tr, book("1", "aisle"))
+        await join(tr, book("2"))
+
+    await db.run(body)
+    assert await everything(db) == {2: "Ana"}
+
+
 async def test_a_plain_def_joins_an_async_transaction(db):
     @kvorum.transactional
     def note(tr, key):
