@@ -16,6 +16,7 @@ from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client._transactions.turn import Turn
 from kvorum_client.database._aio import isolation
+from kvorum_client.database._aio.codecs import check_dict_keys
 from kvorum_client.database._aio.pending import Step
 from kvorum_client.database._aio.url import Address, Resolved, parse_again
 from kvorum_client.errors import HistoryGoneError
@@ -40,6 +41,7 @@ __all__ = [
     "Turn",
     "Written",
     "cache_calls",
+    "check_dict_keys",
     "hide_secrets",
     "isolation",
     "keep_former_paths",

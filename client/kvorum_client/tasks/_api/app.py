@@ -12,7 +12,7 @@ from datetime import datetime
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from kvorum_client._toolkit import Step, refuses_plain_pickle
+from kvorum_client._toolkit import Step, check_dict_keys, refuses_plain_pickle
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
 from kvorum_client.recipes import jobs
@@ -138,7 +138,7 @@ class Task(Generic[P, R]):
             "after": (after, _ids),
             "expires": (expires, _expiry),
             "timeout": (timeout, lambda own: options_of(timeout=own, soft_timeout=self.options.soft_timeout).timeout),
-            "meta": (meta, lambda meta: json.loads(_short("meta", json.dumps(dict(meta)).encode()))),
+            "meta": (meta, lambda meta: _meta(dict(meta))),
         }
         checked = {name: check(value) for name, (value, check) in given.items() if value is not None}
         if tr is not None:
@@ -678,6 +678,12 @@ def _expiry(expires: Any) -> datetime | float:
         msg = f"expires needs a time zone, as in datetime.now(UTC); {expires} has none"
         raise ValueError(msg)
     return expires
+
+
+def _meta(meta: dict[str, Any]) -> Any:
+    packed = _short("meta", json.dumps(meta).encode())
+    check_dict_keys(meta)
+    return json.loads(packed)
 
 
 def _short(name: str, packed: bytes) -> bytes:

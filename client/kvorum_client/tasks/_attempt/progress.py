@@ -12,6 +12,7 @@ from contextvars import Context, ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import check_dict_keys
 from kvorum_client.database import AsyncDatabase, KvorumError
 from kvorum_client.tasks._logging import failures
 from kvorum_client.tasks._stored import steps
@@ -73,6 +74,7 @@ def note(record: Record, fields: Record) -> None:
 def _encoded(value: Any) -> bytes:
     try:
         stored = json.dumps(value, allow_nan=False, ensure_ascii=False).encode(errors="backslashreplace")
+        check_dict_keys(value)
     except (TypeError, ValueError, RuntimeError) as problem:  # the last: too deep, or changed by another thread
         msg = f"a job's progress must be JSON: {problem}"
         raise (TypeError if isinstance(problem, TypeError) else ValueError)(msg) from None
