@@ -189,14 +189,18 @@ class Scan:
 
     def _mark_by(self, state: ScanState) -> None:
         """The mark can outlive the state. A state that has never known the verdict ends it only by a new comparison."""
-        own, before, members = self._reader.replica, self._state, self._cluster.members()
-        if members is not None and not members.seats(own.node_id, own.incarnation):
+        own, before = self._reader.replica, self._state
+        if self._has_lost_seat():
             return  # the state forgets a replica that has lost its seat, and rounds go on without it
         is_compared = state.complete != before.complete and self._reader.has_walked(state.complete)
         is_equal = is_compared and not any(own in pair for pair in state.differences)
         has_taken_part = is_compared or state.complete == before.complete
         if own in state.outvoted or (own in before.outvoted and has_taken_part) or is_equal:
             self._mark.take_verdict(own.store, is_outvoted=own in state.outvoted)
+
+    def _has_lost_seat(self) -> bool:
+        own, members = self._reader.replica, self._cluster.members()
+        return members is not None and not members.seats(own.node_id, own.incarnation)
 
     def _moment_of(self, scan: Round) -> float:
         """A date in the future counts as one in the past, so that a wrong clock cannot put the next round off."""

@@ -129,6 +129,9 @@ class Administration:
         """The refusal of a request that needs the accounts or the record of backups, which are data too."""
         return self._standing.gone() if self._standing.damage.is_outvoted else self._outside()
 
+    def _refusal_to(self, action: str) -> Refusal | None:
+        return self._without_data() if action in ACTIONS or action in _REPORTS else self._outside()
+
     def members(self) -> dict[str, Any] | Refusal:
         """See `observe.admin.AdminOperations.members`."""
         standing = self._standing
@@ -189,7 +192,7 @@ class Administration:
             return Refusal(ErrorCode.INVALID_ARGUMENT, f"timeout_s must be a number up to {TIMEOUT_S_MAX:g}")
         if action == "log-compact":
             return await self._compact(timeout_s)
-        refusal = self._without_data() if action in ACTIONS or action in _REPORTS else self._outside()
+        refusal = self._refusal_to(action)
         if refusal is not None:
             return refusal
         if action == "reclaim":
