@@ -254,7 +254,7 @@ class Node:
         else:
             members = first_configuration(self.settings)
             listed = Listed(members, members.birth_id(), without=frozenset(self.settings.form_without))
-        listed.closed = self.settings.cluster.form_closed
+        listed.closed = self.settings.forms_closed
         return listed
 
     def _dependencies(self) -> Dependencies:

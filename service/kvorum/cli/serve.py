@@ -91,6 +91,11 @@ def serve(
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
         check_exposure(settings)
+        # The file of a pod is no part of its revision, so one mistake would keep every pod from restarting.
+        if settings.access.file is not None and settings.pod is None:
+            from kvorum.app.offline.precheck import check_declared
+
+            check_declared(settings)
     except StartupError as problem:
         fail(str(problem))
     return run(settings, warnings, on_node)

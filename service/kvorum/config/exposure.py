@@ -6,11 +6,8 @@ These checks are no part of `load`, because commands that only read a node's fil
 
 from __future__ import annotations
 
-import contextlib
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from kvorum.config.access_file import read_access_file
 from kvorum.config.listening import addresses_of, is_loopback
 from kvorum.core.errors import StartupError
 
@@ -33,7 +30,7 @@ def check_exposure(settings: Settings) -> None:
             "node there can read and change all data (docs/security.md)"
         )
         raise StartupError(msg)
-    if takes_unproven_peers(settings) and _wants_closed(settings):
+    if takes_unproven_peers(settings) and settings.forms_closed:
         raise StartupError(UNPROVEN_PEERS)
 
 
@@ -62,11 +59,3 @@ def _leads_to(host: str, addresses: set[str]) -> bool:
         return not addresses.isdisjoint(addresses_of(host))
     except StartupError:
         return False
-
-
-def _wants_closed(settings: Settings) -> bool:
-    if settings.access.file is not None:
-        with contextlib.suppress(ValueError):  # such a file closes nothing, and the node reports it
-            if read_access_file(Path(settings.access.file)).closed:
-                return True
-    return settings.cluster.form_closed

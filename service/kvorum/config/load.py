@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.config._member_list import KEEPS_ITS_PLACE, check_advertised_endpoint
+from kvorum.config.access_file import read_access_file
 from kvorum.config.endpoints import LOOPBACK, PORT_MAX, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
 from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
@@ -75,7 +76,16 @@ def load_settings(
     if settings.restore.at is not None and settings.restore.at_version is not None:
         msg = "[restore] at and at_version exclude each other; remove one"
         raise StartupError(msg)
-    return settings, warnings
+    return settings.model_copy(update={"is_declared_closed": _is_declared_closed(settings)}), warnings
+
+
+def _is_declared_closed(settings: Settings) -> bool:
+    if settings.access.file is None:
+        return False
+    try:
+        return read_access_file(Path(settings.access.file)).closed
+    except ValueError:
+        return False  # `serve` refuses such a file, and a pod reports it
 
 
 def _base_path(said: str, warnings: list[str]) -> str:

@@ -452,6 +452,13 @@ class Settings(BaseModel):
     data_directory: Path = Path("data/kvorum/node_0")
     log_directory: Path | None = Path("logs")
     """None: log lines go to standard error alone."""
+    is_declared_closed: bool = False
+    """Whether `Access.file` said ``closed = true`` at the start."""
+
+    @property
+    def forms_closed(self) -> bool:
+        """Whether a cluster that this node forms or restores is closed from its start."""
+        return self.cluster.form_closed or self.is_declared_closed
 
     @property
     def peer_port(self) -> int | None:

@@ -177,7 +177,7 @@ class Restoring:
         if backup.tail is not None:
             source = await self._replay(Replay(engine, source), backup.tail)
         incarnation = self._consensus.standing.incarnation
-        keep, closed = settings.restore.keep_expired, settings.cluster.form_closed
+        keep, closed = settings.restore.keep_expired, settings.forms_closed
         above = await _in_thread(backup.highest_version)
         life = await _unstalled(
             lambda: begin_life(engine, source, backup.tail, above, incarnation, keep_expired=keep, closed=closed)

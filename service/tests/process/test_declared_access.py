@@ -103,6 +103,23 @@ async def test_open_cluster_is_declared_closed_and_loses_only_declared_users(mak
     assert TOKEN not in logs
 
 
+async def test_mistake_in_the_declaration_leaves_no_new_cluster_open(make_cluster, tmp_path):
+    """An unknown key stops the start. With a token that cannot be read, the cluster is formed closed all the same."""
+    file = tmp_path / "access.toml"
+    cluster = make_cluster(1, f'[access]\nfile = "{file}"')
+    (node,) = cluster.nodes
+    declare(file, f"close = true\n{SHOP}")
+    node.start()
+    assert await asyncio.to_thread(node.wait) == 1
+    assert "close: no such key is known" in node.text
+
+    declare(file, f"closed = true\n{SHOP}")
+    node.start()
+    await cluster.settled()
+    with pytest.raises(PermissionDeniedError):
+        await asyncio.to_thread(write, f"{cluster.url}/shop?timeout=60")
+
+
 async def test_running_program_takes_a_new_ca(make_cluster, tmp_path):
     """The cluster comes back with another CA, and the file of the program is replaced later."""
     cluster = make_cluster(1, Authority(tmp_path / "ca").settings("localhost", "127.0.0.1"))

@@ -32,7 +32,7 @@ def check_declared(settings: Settings) -> list[str]:
     Read the file of [access] file; returns the token files that cannot be used.
 
     Raises:
-        StartupError: A node would apply nothing of it, though it would start.
+        StartupError: Nothing of it can be applied.
     """
     try:
         return [] if settings.access.file is None else list(read_declared(Path(settings.access.file)).unread.values())
