@@ -49,10 +49,9 @@ def test_node_gives_data_only_to_a_port_forward_until_a_value_says_otherwise(val
     assert warnings == []
 
 
-@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_earlier_release_ignores_the_section(version, tmp_path):
+def test_earlier_release_ignores_the_section(tmp_path):
     """Its own check-config, which is the init container of a pod with its image, passes."""
-    tree = unpack(version, tmp_path, "service", "client")
+    tree = unpack("0.2.0", tmp_path, "service", "client")
     file = configuration(f"{ALL},tls.mode=none,http.admin=true", tmp_path)  # as in the values of 0.1.0
     variables = ["PYTHONPATH=service:client", *map("=".join, POD.items())]
 

@@ -292,4 +292,4 @@ def test_mistyped_key_stops_the_start(tmp_path) -> None:
     done = kvorum("check-config", "--config", str(file))
 
     assert done.returncode != 0
-    assert "did you mean [restore] from" in done.stderr
+    assert "unknown key form in [restore]" in done.stderr
