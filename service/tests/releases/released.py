@@ -114,8 +114,13 @@ class Release:
         return self not in EARLIER[: EARLIER.index(ELEVENTH)]
 
     @property
+    def has_verdicts(self) -> bool:
+        """The mark of a node that a majority has outvoted. Pickles of its values are recorded too."""
+        return self not in EARLIER[: EARLIER.index(TWELFTH)]
+
+    @property
     def has_fences(self) -> bool:
-        """On nodes; a `file:` database stays at cluster version 8."""
+        """On nodes; up to 0.12.0, a `file:` database stays at cluster version 8."""
         return self.cluster_version >= 9
 
     def expected(self, kind: str) -> dict:

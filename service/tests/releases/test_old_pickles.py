@@ -1,11 +1,14 @@
 """A program reads results that a replica with an earlier release has put into a cache."""
 
 import dataclasses
+import json
 import pickle
+import pkgutil
 
 import pytest
 
-from tests.releases.released import EARLIER, EIGHTH, TODAY, output
+from tests.releases.pickled_values import shown
+from tests.releases.released import EARLIER, EIGHTH, FIXTURES, TODAY, output
 
 
 def results_of(release):
@@ -38,3 +41,15 @@ def test_results_of_an_earlier_release_are_whole(release, present):
         assert old["job"].to_dict()["arguments"] == [[1, 2], {}]
     if release.has_starts:
         assert dict(old["mirror"]) == {"a": 1, "c": 3}
+
+
+@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_verdicts], ids=str)
+def test_recorded_pickle_of_each_public_value_class_is_whole(release):
+    """A durable cache can hold such a pickle for ever."""
+    recorded = json.loads((FIXTURES / release.name / "pickles.json").read_text())
+
+    assert {"kvorum.Change", "kvorum.JobInfo", "kvorum.ConflictError"} < recorded.keys()
+    for name, then in recorded.items():
+        value = pickle.loads(bytes.fromhex(then["pickle"]))
+        assert type(value) is pkgutil.resolve_name(name)
+        assert shown(value).items() >= then["shows"].items(), name

@@ -226,6 +226,8 @@ def main(name: str) -> None:
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
+    if release.has_verdicts:
+        (target / "pickles.json").write_text(back_then(release, HERE / "pickled_values.py") + "\n")
     (target / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
