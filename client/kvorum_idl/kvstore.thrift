@@ -24,6 +24,7 @@ struct KeyValue {
  * operation: ADD, MIN, MAX, BYTE_MIN, BYTE_MAX, AND, OR, XOR, APPEND_IF_FITS, COMPARE_AND_CLEAR.
  * CLEAR_RANGE deletes all keys from `key` up to but without `value`; an empty `value` is the end of the family.
  * IF_ABSENT and IF_EQUAL are conditions of the whole commit; INCREMENT, SET_KEEP_TTL, REMOVE and EXPIRE look at their key.
+ * INCREMENT_QUIET is INCREMENT without its sum in the reply.
  * ADD_TO_COUNTER is ADD, with the condition that the key is missing or a counter of eight bytes.
  */
 struct Operation {

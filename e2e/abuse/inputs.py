@@ -46,7 +46,7 @@ SENSIBLE: Final[dict[str, tuple[bytes | int, ...]]] = {
     "consistency": (b"read_index", b"leader", b"local"),
     "type": (
         *(b"set", b"delete", b"SET_VERSIONSTAMPED_KEY", b"SET_VERSIONSTAMPED_VALUE", b"CLEAR_RANGE"),
-        *(b"IF_ABSENT", b"IF_EQUAL", b"INCREMENT", b"SET_KEEP_TTL", b"REMOVE", b"EXPIRE"),
+        *(b"IF_ABSENT", b"IF_EQUAL", b"INCREMENT", b"INCREMENT_QUIET", b"SET_KEEP_TTL", b"REMOVE", b"EXPIRE"),
     ),
     "fault_type": (b"none", b"timeout", b"conflict"),
     "key_prefix": (b"stamp" + bytes(10),),

@@ -151,7 +151,6 @@ class Consensus:
             self.clock,
             manager.propose_entry,
             partial(dependencies.loop.call_soon, self._serve_waiting),
-            lambda: all(each.version == settings.version for each in self.contacts.greetings.values()),
         )
         self.status.has_backlog = lambda: self._may_have_deadlines() and self._leader_is_behind()
         self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper, self.clock)

@@ -52,7 +52,10 @@ ONE_REQUEST: Final = 8
 FENCES: Final = 9
 """One entry can exclude all writes that a client has given up."""
 
-NEWEST: Final = FENCES
+EXACT: Final = 10
+"""A key is gone when the clock reaches its deadline, even before its deletion. A commit may count without a limit."""
+
+NEWEST: Final = EXACT
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

@@ -21,7 +21,7 @@ length u8, family, key length u32, key, value length u32, value; count u32 of co
 count u32 of conflict ranges, each family length u8, family, begin length u32, begin, end length u32, end.
 A mutation of a commit has one of the opcodes 1 to 4, 6 to 15 for an atomic operation, or 16 to clear
 a range: then the value is its end (`MutationKind`). 17 to 22 look at their key first; 19 and 22 may be plus 64.
-23 is an addition with a condition.
+23 is an addition with a condition. 24 is 19 without a result, and may be plus 64 too.
 
 Body of opcode 30, a new lease: time to live in ms u64. Of 31, the end of a lease: its id u64.
 28 and 29 are the same, with the name of a user after it: the owner, and who wants the end.

@@ -71,6 +71,8 @@ class MutationKind:
     """Both are counted if the key exists. The second changes only what it ends with, and is no write."""
     ADD_TO_COUNTER: Final = 23
     """ADD, and a condition: the key is missing, or a counter of eight bytes. From `ONE_REQUEST` on."""
+    INCREMENT_QUIET: Final = 24
+    """INCREMENT without its sum in the reply, so a commit may have any number of them. From `EXACT` on."""
 
     LEASED: Final = 32
     """Added to a kind that sets a value: the key ends with a lease, whose id the value begins with (`bound`)."""
@@ -81,10 +83,12 @@ class MutationKind:
 ATOMIC_KINDS: Final = frozenset(range(MutationKind.ADD, MutationKind.COMPARE_AND_CLEAR + 1))
 """Their result depends on the value that is there; only inside a commit, from `EXTENDED_OPERATIONS` on."""
 
-LOOKUP_KINDS: Final = frozenset(range(MutationKind.IF_ABSENT, MutationKind.EXPIRE + 1))
+LOOKUP_KINDS: Final = frozenset((*range(MutationKind.IF_ABSENT, MutationKind.EXPIRE + 1), MutationKind.INCREMENT_QUIET))
 """They look at their key first; only inside a commit, from `RESULTS` on."""
 
-TIMED_KINDS: Final = (MutationKind.INCREMENT, MutationKind.EXPIRE)
+INCREMENT_KINDS: Final = (MutationKind.INCREMENT, MutationKind.INCREMENT_QUIET)
+
+TIMED_KINDS: Final = (*INCREMENT_KINDS, MutationKind.EXPIRE)
 """Those of them that take a time to live."""
 
 

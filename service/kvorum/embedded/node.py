@@ -29,9 +29,8 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
+from kvorum.config.settings import Database, Expiry, Mvcc, Settings
 from kvorum.config.sources import build_sections, read_environment
-from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
@@ -211,8 +210,6 @@ class EmbeddedNode:
         asyncio.set_event_loop(self._loop)
         expiry, mvcc = _from_environment()
         settings = Settings(
-            # Later versions gain nothing on one machine, and would keep earlier releases from opening the directory.
-            cluster=Cluster(version_max=ONE_REQUEST),
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,

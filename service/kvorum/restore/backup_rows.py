@@ -10,7 +10,7 @@ from kvorum.core.engines import DEFAULT
 from kvorum.restore.new_cluster import whole
 from kvorum.restore.replay import Replay
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry.expiry import NO_BACKLOG, lease_index
+from kvorum.statemachine.expiry.expiry import lease_index
 from kvorum.statemachine.reads.ranges import MissingRowError, RangeQuery, RangeResult
 from kvorum.statemachine.upkeep.transfer import Import
 from kvorum.storage.engines import open_engine
@@ -41,7 +41,6 @@ class Unpacked:
             batch.put(key, row)
         engine.write(batch)
         self._store = KvStoreExecutor(engine)
-        self._store.lifetimes.backlog = NO_BACKLOG  # keys that are due have no time left
 
     def pages(self, family: bytes, begin: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes, float | None]]]:
         """Key, value, and the seconds that it had left; None for a key of a lease."""

@@ -17,8 +17,8 @@ from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupE
 from kvorum.core.operations import AccessChange, MutationKind
 from kvorum.core.steps import finished
 from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
-from kvorum.statemachine.expiry import overdue
 from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
+from kvorum.statemachine.expiry.overdue import Hidden, is_overdue
 from kvorum.statemachine.reads.clears import Clears, PastRange, value_before
 from kvorum.statemachine.reads.feed import ChangeFeed
 from kvorum.statemachine.reads.gaps import Gaps
@@ -57,8 +57,8 @@ if TYPE_CHECKING:
 
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index, Term
-    from kvorum.core.operations import Applied, WriteOperation
-    from kvorum.core.ports import EngineFiles, OwnedView, StorageEngine
+    from kvorum.core.operations import Applied
+    from kvorum.core.ports import EngineFiles, OwnedView, StorageEngine, View
     from kvorum.statemachine.expiry.expiry import Lease
     from kvorum.statemachine.sessions.journal import JournalBounds
 
@@ -225,8 +225,7 @@ class KvStoreExecutor:
 
         `apply` must not be under way. If its next group does not begin with these very entries, the work is dropped.
         """
-        # Safety: the readers of an open backlog hear of an entry while it is staged, and this one may never count.
-        if entries[0].index == self.applied_index + 1 and not self.lifetimes.backlog.is_open:
+        if entries[0].index == self.applied_index + 1:
             for entry in entries:
                 if entry.kind != EntryKind.COMMAND:
                     return
@@ -376,8 +375,8 @@ class KvStoreExecutor:
             current_key = entry.current + key
         else:
             current_key = CURRENT_DEFAULT + key
-        row = self._read_row(current_key)
-        if row is None or (self.applied_index < self.lifetimes.backlog.until and self._hides(current_key, row)):
+        row, backlog = self._read_row(current_key), self.lifetimes.backlog
+        if row is None or (backlog.clock_ms and is_overdue(backlog, self._read_row, current_key, row)):
             return None
         if not row[0]:
             return row[ROW_HEAD_BYTES:]
@@ -398,22 +397,23 @@ class KvStoreExecutor:
             # It may have existed before its range was cleared.
             value = value_before(self._engine, current_key, version, self._clears.remembered) if self._clears else None
             return None if value is None or self._hides(current_key, None, version) else value
-        if version < self.lifetimes.backlog.until and self._hides(current_key, row, version):
+        backlog = self.lifetimes.backlog
+        if (backlog.clock_ms or version < backlog.since) and self._hides(current_key, row, version):
             return None
         return value_at(self._engine, current_key, row if whole else emptied(row), version, self._clears.remembered)
 
-    def _hides(self, current_key: bytes, row: bytes | None, version: Index | None = None) -> bool:
-        backlog, version = self.lifetimes.backlog, self.applied_index if version is None else version
-        is_within = backlog.since <= version < backlog.until
-        return is_within and overdue.hides(backlog, self._engine, self._read_row, current_key, row, version)
+    def _hides(self, current_key: bytes, row: bytes | None, version: Index) -> bool:
+        hidden = self._hidden_at(self._engine, version)
+        return hidden is not None and hidden.holds(current_key, row)
+
+    def _hidden_at(self, view: View, version: Index) -> Hidden | None:
+        """None if no key is overdue at that version."""
+        backlog = self.lifetimes.backlog_at(view, version)
+        return Hidden(backlog, version, view, self._newest_row, self.lifetimes.replaced) if backlog.clock_ms else None
 
     def _newest_row(self, key: bytes) -> bytes | None:
         """For a scan, which may outlast the engine that it began with."""
         return self._read_row(key)
-
-    def overdue_keys(self, operation: WriteOperation) -> list[tuple[bytes, bytes]] | None:
-        """The keys of an open backlog that must be deleted before a write; None: all of them."""
-        return overdue.keys_met(self.lifetimes.backlog, self._engine, self._families.by_name, operation)
 
     def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
         """Of a key that exists: its lease and the whole time of that, or None and its own time in ms, if it has one."""
@@ -477,16 +477,17 @@ class KvStoreExecutor:
             return iter((RangeResult([]),))
         view, now = self._engine.snapshot(), self.applied_index
         clears = self._clears.within(begin, end) if version is not None and self._clears else ()
-        at, backlog = now if version is None else version, self.lifetimes.backlog
+        at = now if version is None else version
+        hidden = self._hidden_at(view, at)
         rows: Iterator[tuple[bytes, bytes] | None]
         if version is not None and clears and clears[-1].version > version:
             rows = PastRange(view, clears, version).rows(begin, end, reverse=query.reverse)
-            if backlog.since <= at < backlog.until:
-                rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at, past=True)
+            if hidden is not None:
+                rows = hidden.left_out(rows, past=True)
             return _closing_after(scan_range(view, query, rows, None), view)
         rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
-        if backlog.since <= at < backlog.until:
-            rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at)
+        if hidden is not None:
+            rows = hidden.left_out(rows)
         return _closing_after(scan_range(view, query, rows, version, clears), view)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:

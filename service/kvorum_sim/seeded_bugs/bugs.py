@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum_sim.seeded_bugs import (
+    backlogs,
     births,
     cache,
     clears,
@@ -59,6 +60,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *past.BUGS,
     *watches.BUGS,
     *leases.BUGS,
+    *backlogs.BUGS,
     *programs.BUGS,
     *queues.BUGS,
     *tasks.BUGS,

@@ -10,11 +10,10 @@ from kvorum.core.damage import Condition
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import AtomicCommit, GrantLease, Mutation, MutationKind, bound
 from kvorum.integrity.damage import READ_AGAIN_S
-from kvorum.statemachine.expiry import expiry
 from kvorum.storage.faults import rocksdb_failure
 from kvorum_sim.volume import COLD_TABLE, NO_OUTAGE, Outage
 from kvorum_sim.world import World
-from tests.support.worlds import after_downtime, is_ready, settled, written
+from tests.support.worlds import settled, written
 
 HOUR_MS = 3_600_000
 
@@ -45,22 +44,6 @@ def test_leader_survives_damage_that_its_expiry_meets(read, monkeypatch):
         monkeypatch.setattr(leader.executor, read, partial(meet_damage, leader))
         key = bound(Mutation(MutationKind.SET, b"", b"key", b"value"), ttl_ms=HOUR_MS)
         await world.write(leader.node_id, "key", encode_operation(AtomicCommit(0, (key,))))
-        await hands_over_and_runs_on(world, leader)
-
-    world.run(story())
-
-
-def test_leader_survives_damage_in_a_key_that_may_be_overdue(monkeypatch):
-    """After downtime, the leader reads the keys of each write before it appends the write."""
-    monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
-    world = World(1)
-
-    async def story():
-        nodes = await after_downtime(world, 300)
-        await world.until(lambda: all(map(is_ready, nodes)), within_s=60, what="all are ready")
-        leader = world.leader()
-        monkeypatch.setattr(leader.executor, "overdue_keys", partial(meet_damage, leader))
-        assert not await written(world, leader.node_id, 1, b"29")
         await hands_over_and_runs_on(world, leader)
 
     world.run(story())

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
-from kvorum.cluster.peers import Peers
+from kvorum.core.cluster_version import FENCES
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine.expiry import expiry
@@ -75,7 +74,7 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("delay_s", [0.002, 0.02, 0.06])
 def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(algorithm, delay_s, monkeypatch):
-    """The crash comes before, between or after the deletions and the additions, which a follower has forwarded."""
+    """The crash comes before, between or after the additions, which a follower has forwarded."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world, keys = World(1, bounds=Bounds(algorithm=algorithm)), [b"29%d" % number for number in range(10)]
 
@@ -83,7 +82,7 @@ def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(alg
         nodes = await after_downtime(world, 300)
         await world.until(lambda: all(map(is_ready, nodes)), within_s=60, what="all are ready")
         nodes.remove(old := world.leader())
-        assert old.executor.lifetimes.backlog.is_open
+        assert old.executor.lifetimes.backlog.clock_ms
         writes = asyncio.gather(*(world.write(nodes[0].node_id, "add", add(key)) for key in keys))
         await asyncio.sleep(delay_s)
         world.crash(old.node_id)
@@ -100,15 +99,11 @@ def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(alg
 
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(6))
-def test_no_node_is_ready_before_that_if_one_runs_another_release(seed, monkeypatch):
-    """It might show such keys. Followers learn it from their leader."""
+def test_no_node_is_ready_before_that_below_the_cluster_version(seed, monkeypatch):
+    """A member might show such keys. Followers learn it from their leader."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
-    greeting = Peers.greet
-
-    def of_other_releases(peers):
-        return replace(greeting(peers), version="0.3.0")
-
-    monkeypatch.setattr(Peers, "greet", of_other_releases)
+    monkeypatch.setattr("kvorum_sim.process.NEWEST", FENCES)
+    monkeypatch.setattr("kvorum_sim.restarts.NEWEST", FENCES)
     world = World(seed)
 
     async def story():

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from kvorum.statemachine.expiry.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END
+from kvorum.statemachine.expiry.expiry import DEADLINE_IN_ROW, DEADLINE_PREFIX_END
 
 if TYPE_CHECKING:
     from kvorum.statemachine.executor import KvStoreExecutor
-
-_DEADLINE: Final = slice(len(DEADLINE_PREFIX), len(DEADLINE_PREFIX) + 8)
-"""Where a row of a deadline has that deadline in its key."""
 
 
 def lag_ms(state: KvStoreExecutor, clock_ms: int) -> int:
@@ -18,4 +15,4 @@ def lag_ms(state: KvStoreExecutor, clock_ms: int) -> int:
     if not state.keys_due(clock_ms):
         return 0
     oldest, _ = next(iter(state.engine.iterate(state.lifetimes.looked_to, DEADLINE_PREFIX_END)))
-    return clock_ms - int.from_bytes(oldest[_DEADLINE], "big")
+    return clock_ms - int.from_bytes(oldest[DEADLINE_IN_ROW], "big")

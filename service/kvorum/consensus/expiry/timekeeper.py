@@ -17,11 +17,9 @@ from kvorum.consensus.expiry.lag import lag_ms
 from kvorum.consensus.expiry.lease_times import LeaseTimes
 from kvorum.consensus.expiry.wall_clocks import AGREE_MS
 from kvorum.core.cluster_version import DOWNTIME
-from kvorum.core.codec import TAG_BYTES, decode_operation, encode_operation
 from kvorum.core.entries import EntryKind
 from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS, Expiry
 from kvorum.statemachine.expiry.expiry import renewed_ms
-from kvorum.statemachine.expiry.overdue import deletion
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -53,6 +51,9 @@ STAMP_EARLY_MS: Final = 50
 BACKLOG_ENTRIES: Final = 16
 """Entries at once while clients wait for a backlog of keys to end."""
 
+CATCH_UP: Final = 2
+"""While deletion lags, it removes this many deadlines for each one that clients add."""
+
 
 class Timekeeper:
     """See the module text."""
@@ -66,7 +67,6 @@ class Timekeeper:
         clock: Callable[[], float],
         propose: Callable[[int, bytes], None],
         on_current: Callable[[], object],
-        peers_hide: Callable[[], bool],
     ) -> None:
         """
         Begin without a leadership.
@@ -79,7 +79,6 @@ class Timekeeper:
             clock: Monotonic seconds.
             propose: Appends an entry of this kind as the leader.
             on_current: Called when `is_current` has become true.
-            peers_hide: Whether all connected nodes hide overdue keys from their readers, as this one does.
         """
         self._standing = standing
         self._state = state
@@ -88,7 +87,6 @@ class Timekeeper:
         self._clock = clock
         self._propose_entry = propose
         self._on_current = on_current
-        self._peers_hide = peers_hide
         self._real = clock()
         self._time = 0.0
         self._term: Term | None = None
@@ -113,6 +111,8 @@ class Timekeeper:
         self._followed_ms = 0
         """How far the machine's clock is ahead of the time of entries, as far as that was counted."""
         self._next_look = 0.0
+        self._deadlines_added = self._state.lifetimes.deadlines_added_total
+        """The count when `tick` last proposed."""
         self._leases = LeaseTimes()
         self._undated: list[Index] = []
         self._ending: frozenset[Index] = frozenset()
@@ -157,8 +157,6 @@ class Timekeeper:
         if now - self._looked > STOOD_STILL_S:
             self._behind_ms = self._keys.now_ms()
         self._looked = now
-        if self._behind_ms is None and (backlog := self._state.lifetimes.backlog).is_open and not self._peers_hide():
-            self._behind_ms = backlog.clock_ms
         if self._behind_ms is not None:
             if self._is_behind(self._behind_ms):
                 standing.current_until, self._current_at = -inf, (-inf, 0)
@@ -235,12 +233,8 @@ class Timekeeper:
         if lifetimes.deadlines and clock_ms - lifetimes.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
             return True
         # `connect` waits for an embedded node, and then no call has to.
-        return self._keys_may_be_due(clock_ms) and (self._settings.machine_clock or not self._are_hidden(clock_ms))
-
-    def _are_hidden(self, clock_ms: int) -> bool:
-        """Whether all nodes hide the keys that are due at this time."""
-        backlog = self._state.lifetimes.backlog
-        return backlog.is_open and backlog.witnessed and backlog.clock_ms >= clock_ms and self._peers_hide()
+        are_hidden = lifetimes.backlog.clock_ms >= clock_ms and not self._settings.machine_clock
+        return not are_hidden and self._keys_may_be_due(clock_ms)
 
     def _keys_may_be_due(self, clock_ms: int) -> bool:
         """Damaged deadlines count as due. An EXPIRY entry ends only the keys that really are."""
@@ -261,22 +255,6 @@ class Timekeeper:
             if not self._standing.damage.report_if_damage(error):
                 raise
             return nan
-
-    @property
-    def hides_keys(self) -> bool:
-        """Whether writes must be shown to `deletions_before` before they are appended."""
-        return self._state.lifetimes.backlog.is_open
-
-    def deletions_before(self, payload: bytes) -> list[bytes] | None:
-        """Operations that delete the keys which a write would find, although reads miss them; None: it has to wait."""
-        try:
-            keys = self._state.overdue_keys(decode_operation(payload, TAG_BYTES))
-        except Exception as error:
-            if not self._standing.damage.report_if_damage(error):
-                raise
-            return None
-        version = self._state.applied_index
-        return None if keys is None else [encode_operation(deletion(family, key, version)) for family, key in keys]
 
     def _used_s(self, lease_id: Index) -> float:
         """How much of its time a lease had before this leadership: none, unless the machine's clock decides."""
@@ -315,7 +293,7 @@ class Timekeeper:
     # --- proposing ----------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
-        """Propose what has run out, one entry at a time: clients' writes come in between."""
+        """Propose what has run out, one round at a time: clients' writes come in between."""
         before, now = self._time, self.now()
         is_current = self.is_current(self._clock())
         if not self._took_over:
@@ -338,9 +316,18 @@ class Timekeeper:
         if leases or not is_current or self._clock_is_due(late_ms):
             self._ending = frozenset(leases)
             self.proposed = self._propose(leases)
-            for _ in range(BACKLOG_ENTRIES - 1 if self.has_backlog else 0):
+            for _ in range(self._further_entries()):
                 self.proposed = self._propose()
             self.has_backlog = not is_current
+
+    def _further_entries(self) -> int:
+        """How many entries follow the first one of a round. So deletion keeps up, however much clients write."""
+        lifetimes = self._state.lifetimes
+        added = lifetimes.deadlines_added_total - self._deadlines_added
+        self._deadlines_added = lifetimes.deadlines_added_total
+        if self.has_backlog:
+            return BACKLOG_ENTRIES - 1
+        return CATCH_UP * added // lifetimes.cut_at if lifetimes.cut_at else 0
 
     def move_clock(self) -> None:
         """Have what is appended next find the clock at its present time."""

@@ -18,7 +18,6 @@ from __future__ import annotations
 import contextlib
 import struct
 from collections import deque
-from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.base import frames
@@ -35,7 +34,6 @@ from kvorum.core.limits import (
 )
 from kvorum.core.machine import Proposed
 from kvorum.space.reserve import Reserve
-from kvorum.statemachine.expiry.overdue import NOT_YET
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -46,7 +44,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.expiry.timekeeper import Timekeeper
     from kvorum.core.cluster import Member
     from kvorum.core.entries import Entry
-    from kvorum.core.ids import Index, NodeId, Term
+    from kvorum.core.ids import NodeId, Term
     from kvorum.core.machine import Event
     from kvorum.core.operations import Applied
     from kvorum.core.ports import PendingWrite
@@ -121,9 +119,6 @@ class _Forwarded:
 
 class Proposals:
     """The one place that knows which writes of this node are undecided; see the module text."""
-
-    _deleting: tuple[Term, Index] = (0, 0)
-    """The last entry that deletes an overdue key for a waiting write."""
 
     over_quota = False
     """Whether this node, when it leads, refuses everything but deletes, locks and what the reserve takes."""
@@ -270,8 +265,6 @@ class Proposals:
             return 0  # what waits goes to the next leader
         if not self._timekeeper.is_current(self._clock()):
             return 0
-        if (self._standing.term, self._standing.applied_index) < self._deleting:
-            return 0
         under_way = machine.last_index - self._standing.applied_index
         if self.grouping.holds_back(len(self._queue), under_way):
             return 0
@@ -294,7 +287,7 @@ class Proposals:
         if self._queue_bytes > self._writable_bytes:
             self.follow(self._plan_space())
         writable_bytes, when_full = (0, _QUOTA) if self.over_quota else (self._writable_bytes, _VOLUME_FULL)
-        payloads, total, meets_overdue = self._take(room, writable_bytes, when_full)
+        payloads, total = self._take(room, writable_bytes, when_full)
         if payloads:
             self._queue_bytes -= total
             self._writable_bytes -= total
@@ -305,14 +298,12 @@ class Proposals:
             self._feed(Proposed(payloads, self._wall_ms()))
             if self._queue:
                 self._flush_soon()
-        if meets_overdue:
-            self._delete_overdue(room)
 
-    def _take(self, room: int, writable_bytes: float, when_full: Refusal) -> tuple[list[bytes], int, bool]:
-        """The next writes for the log, and their bytes; and whether the write behind them meets an overdue key."""
+    def _take(self, room: int, writable_bytes: float, when_full: Refusal) -> tuple[list[bytes], int]:
+        """The next writes for the log, and their bytes."""
         queue, outstanding, term = self._queue, self._outstanding, self._sent_term
         payloads: list[bytes] = []
-        total, hides_keys, meets_overdue = 0, self._timekeeper.hides_keys, False
+        total = 0
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
@@ -320,19 +311,12 @@ class Proposals:
                 self._queue_bytes -= len(payload)
                 self._refuse(item, when_full)
                 continue
-            if hides_keys and (deletions := self._timekeeper.deletions_before(payload)) != []:
-                if meets_overdue := deletions is not None:
-                    queue.appendleft(item)
-                    break
-                self._queue_bytes -= len(payload)
-                self._refuse(item, NOT_YET)
-                continue
             total += len(payload)
             payloads.append(payload)
             if type(item) is _Proposal:
                 item.term = term
                 outstanding[item.sequence] = item
-        return payloads, total, meets_overdue
+        return payloads, total
 
     def _passes_when_full(self, payload: bytes) -> bool:
         passes = passes_quota(payload, TAG_BYTES) or self.reserve.take(payload[RESERVE_AT], len(payload))
@@ -341,29 +325,6 @@ class Proposals:
             with contextlib.suppress(Exception):
                 self.reserve.count_deletes(payload, self.value_of)
         return passes
-
-    def _delete_overdue(self, room: int) -> None:
-        """
-        Have the overdue keys deleted that the waiting writes would find (docs/design.md#downtime).
-
-        Safety: the writes stay in the queue, and are looked at again once that is applied, for a deletion may conflict.
-        """
-        deletions: dict[bytes, None] = {}
-        total = 0
-        for item in islice(self._queue, room):
-            total += len(item.payload)
-            deletions |= dict.fromkeys(self._timekeeper.deletions_before(item.payload) or ())
-            if len(deletions) >= room or total >= APPEND_BYTES_MAX:
-                break
-        payloads, total = [], 0
-        for body in islice(deletions, room):
-            payloads.append(self._prefix + _SEQUENCE.pack(0) + body)  # no client's write has this number
-            if (total := total + len(body)) >= APPEND_BYTES_MAX:
-                break
-        machine = self._standing.machine
-        if payloads and machine is not None:
-            self._feed(Proposed(payloads, self._wall_ms()))
-            self._deleting = self._sent_term, machine.last_index
 
     def _forward(self, leader: NodeId) -> None:
         """Send own proposals to the leader, as far as the bound on undecided ones allows."""

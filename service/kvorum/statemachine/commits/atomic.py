@@ -16,6 +16,7 @@ from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import ATOMIC_BYTES_MAX
 from kvorum.core.operations import UNMET, Mutation, MutationKind
+from kvorum.statemachine.expiry.overdue import is_overdue
 from kvorum.statemachine.reads.ranges import emptied, value_now
 from kvorum_idl.values import ATOMIC_OPERATIONS, ATOMIC_VALUE_BYTES_MAX, combined, is_counter
 
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import View
     from kvorum.statemachine.commits.clearing import CommitClears, Net
     from kvorum.statemachine.commits.conflicts import Overlay
+    from kvorum.statemachine.expiry.expiry import Backlog
     from kvorum.statemachine.rows.families import FamilyEntry
 
 ATOMIC_NAMES: Final[dict[int, str]] = {getattr(MutationKind, name): name for name in ATOMIC_OPERATIONS}
@@ -43,6 +45,7 @@ class NewestValues:
         entries: Sequence[Entry],
         nets: Mapping[Index, Mapping[tuple[bytes, bytes], bytes | None]],
         family_of: Callable[[bytes], FamilyEntry | None],
+        backlog: Backlog,
     ) -> None:
         """
         Look through a group.
@@ -53,12 +56,14 @@ class NewestValues:
             entries: The group.
             nets: What its commits have written, by version; all others are plain, or the end of a lease.
             family_of: Finds a family, those included that the group has created.
+            backlog: The keys of the store that count as missing.
         """
         self._view = view
         self._overlay = overlay
         self._entries = entries
         self._nets = nets
         self._family_of = family_of
+        self._backlog = backlog
 
     def get(self, name: bytes, key: bytes, clears: CommitClears | None, *, whole: bool = True) -> bytes | None:
         """
@@ -77,7 +82,9 @@ class NewestValues:
         version = self._overlay.newest().get(current_key)
         if version is None:
             row = self._view.get(current_key)
-            return None if row is None else value_now(self._view, current_key, row if whole else emptied(row))
+            if row is None or (self._backlog.clock_ms and is_overdue(self._backlog, self._view.get, current_key, row)):
+                return None
+            return value_now(self._view, current_key, row if whole else emptied(row))
         net = self._nets.get(version)
         if net is not None:
             return net[name, key]

@@ -1,7 +1,8 @@
 """
 The conflict rule (contract section 5.3).
 
-A commit conflicts iff an item of its conflict set was written at a version above its read version.
+A commit conflicts iff an item of its conflict set was written at a version above its read version, or has
+expired since.
 
 Exact, in log order, the same on every replica. Everything is looked up through the overlay of the group's earlier
 entries first, because a write batch cannot be read: two commits of one group that conflict must not both pass.
@@ -14,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.cluster_version import BOUNDED_WORK
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import DEFAULT_FAMILY, KeyRange, merged
+from kvorum.statemachine.expiry.overdue import RanOut
 from kvorum.statemachine.reads.recent import RECENT_BYTES_MAX, Changes, ReadSet, stretches
 from kvorum.statemachine.rows.layout import CHANGES_END, CURRENT_DEFAULT, changes_key, read_changes, row_version
 
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import AtomicCommit
     from kvorum.core.ports import View
+    from kvorum.statemachine.expiry.expiry import Lifetimes
     from kvorum.statemachine.reads.clears import Clears
     from kvorum.statemachine.reads.recent import RecentChanges
     from kvorum.statemachine.rows.families import FamilyEntry
@@ -75,6 +78,7 @@ class ConflictCheck:
         changes: Sequence[bytes],
         recent: RecentChanges,
         clears: Clears,
+        lifetimes: Lifetimes,
         family_of: Callable[[bytes], FamilyEntry | None],
         low_watermark: Index,
         last_commit_version: Index,
@@ -83,6 +87,7 @@ class ConflictCheck:
         self.overlay = Overlay(changes)
         self._recent = recent
         self._clears = clears
+        self._lifetimes = lifetimes
         self._family_of = family_of
         self.low_watermark = low_watermark
         self._last_commit_version = last_commit_version
@@ -125,10 +130,18 @@ class ConflictCheck:
                 written = yield from self._written(read, read_version)
             else:
                 written = self._keys_written(list(read.keys), read_version)
-        if not written:
+        if written:
+            return _conflict(read_version, "was written")
+        return (yield from self._refuse_expired(commit)) if self._lifetimes.backlog.clock_ms else None
+
+    def _refuse_expired(self, commit: AtomicCommit) -> Generator[None, None, Refusal | None]:
+        """While there is a backlog: refuse a commit that has seen a key which is overdue now."""
+        if commit.read_version >= self._lifetimes.backlog.since:
             return None
-        text = f"a key read by this transaction was written after read version {read_version}; start it again"
-        return Refusal(ErrorCode.CONFLICT, text)
+        read = yield from self._read_set(commit)
+        search = RanOut(self._lifetimes, self._view, read, commit.read_version)
+        has_expired = yield from _first_verdict(search.by_keys(), search.by_deadlines())
+        return _conflict(commit.read_version, "has expired") if has_expired else None
 
     def versions(self, keys: Sequence[bytes]) -> list[Index]:
         """Newest version of each of these `current` keys, the group's own writes included; 0 if there is none."""
@@ -194,12 +207,7 @@ class ConflictCheck:
         be seen, and the cost is at most twice the smaller of the two.
         """
         legs = (self._rows_written(read, read_version), self._changes_wrote(read, read_version))
-        while True:
-            for leg in legs:
-                verdict = next(leg)
-                if verdict is not None:
-                    return verdict
-            yield
+        return (yield from _first_verdict(*legs))
 
     def _rows_written(self, read: ReadSet, read_version: Index) -> Iterator[bool | None]:
         """The verdict by the rows of all keys that were read; None between slices."""
@@ -229,6 +237,21 @@ class ConflictCheck:
         for stretch in stretches(rows):
             yield stretch.wrote(read, read_version) or None
         yield False
+
+
+def _first_verdict(*legs: Iterator[bool | None]) -> Generator[None, None, bool]:
+    """Run searches side by side, a slice of each in turn, until one has its verdict."""
+    while True:
+        for leg in legs:
+            verdict = next(leg)
+            if verdict is not None:
+                return verdict
+        yield
+
+
+def _conflict(read_version: Index, what: str) -> Refusal:
+    text = f"a key read by this transaction {what} after read version {read_version}; start it again"
+    return Refusal(ErrorCode.CONFLICT, text)
 
 
 def _too_old(commit: AtomicCommit, why: str) -> Refusal:

@@ -18,6 +18,7 @@ from kvorum.core.cluster_version import (
     BASE,
     BOUNDED_WORK,
     DOWNTIME,
+    EXACT,
     EXTENDED_OPERATIONS,
     FENCES,
     ONE_REQUEST,
@@ -149,6 +150,7 @@ _TOO_EARLY: Final = _too_early(EXTENDED_OPERATIONS)
 _TOO_EARLY_FOR_RESULTS: Final = _too_early(RESULTS)
 _TOO_EARLY_FOR_ONE_REQUEST: Final = _too_early(ONE_REQUEST)
 _TOO_EARLY_FOR_FENCES: Final = _too_early(FENCES)
+_TOO_EARLY_FOR_EXACT: Final = _too_early(EXACT)
 _TOO_EARLY_FOR_ACCESS: Final = _too_early(ACCESS_CONTROL)
 """No edge lets such an operation pass; whoever forwards one all the same gets the same answer from every replica."""
 
@@ -521,7 +523,10 @@ class ApplyGroup:
         before = lifetimes.keys_expired
         expiry = Expiry.decode(entry.record, HEADER_BYTES)
         yield from lifetimes.expire(expiry, entry.record[_INDEX_AT:_INDEX_END], entry.time_ms)
-        if lifetimes.keys_expired > before:
+        if lifetimes.note_backlog(entry.index, self._low_watermark):
+            # Safety: the entries after this one find their overdue keys in the store, so it must be written first.
+            self._last_commit_version, self.full = entry.index, True
+        elif lifetimes.keys_expired > before:
             self._last_commit_version = entry.index
         self._count_ended(lifetimes.keys_expired - before)
 
@@ -569,6 +574,7 @@ class ApplyGroup:
         if self._lifetimes is not None:
             self._lifetimes.adopt()
             self._known_lifetimes.former.trim(applied_index)
+            self._known_lifetimes.replaced.trim(applied_index)
         self._recent.adopt(self._change_rows, applied_index)
         if self._staged_clears:
             self._clears.adopt(self._staged_clears)
@@ -671,6 +677,8 @@ class ApplyGroup:
         """Add an operation that looks at its key first; see `Lookups.stage`."""
         if self.cluster_version < RESULTS:
             return _TOO_EARLY_FOR_RESULTS
+        if mutation.kind == MutationKind.INCREMENT_QUIET and self.cluster_version < EXACT:
+            return _TOO_EARLY_FOR_EXACT
         if effect.lookups is None:
             effect.lookups = Lookups(self._newest_values(), self._stored_binding, effect.net, effect.bindings)
         self.work += OTHER_WORK
@@ -723,8 +731,8 @@ class ApplyGroup:
 
     def _newest_values(self) -> NewestValues:
         """For the commit at hand, which sees all that stands before it."""
-        overlay = self._conflict_check().overlay
-        return NewestValues(self._engine, overlay, self._entries, self._nets, self.family_of)
+        overlay, backlog = self._conflict_check().overlay, self._known_lifetimes.backlog
+        return NewestValues(self._engine, overlay, self._entries, self._nets, self.family_of, backlog)
 
     def _versions(self, keys: Sequence[bytes]) -> list[Index]:
         return self._conflict_check().versions(keys)
@@ -737,6 +745,7 @@ class ApplyGroup:
                 self._changes,
                 self._recent,
                 self._clears,
+                self._known_lifetimes,
                 self.family_of,
                 self._low_watermark,
                 self._state.last_commit_version,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import INCREMENTS_MAX
-from kvorum.core.operations import UNMET, MutationKind
+from kvorum.core.operations import INCREMENT_KINDS, UNMET, MutationKind
 from kvorum.statemachine.commits.counters import incremented
 from kvorum.statemachine.expiry.expiry import ENDLESS
 from kvorum_idl.values import as_counter
@@ -57,7 +57,7 @@ class Lookups:
         """Add the effect of one operation to the commit; or give the outcome with which that ends, writing nothing."""
         kind, family, key, operand = mutation
         at = family, key
-        whole = kind in (MutationKind.IF_EQUAL, MutationKind.INCREMENT)
+        whole = kind == MutationKind.IF_EQUAL or kind in INCREMENT_KINDS
         found = self._net[at] if at in self._net else self._values.get(family, key, clears, whole=whole)
         if kind == MutationKind.IF_ABSENT:
             return None if found is None else UNMET
@@ -70,8 +70,8 @@ class Lookups:
                 if kind == MutationKind.REMOVE:
                     self._net[at] = None
             return None
-        if kind == MutationKind.INCREMENT:
-            number = self._count(found, operand)
+        if kind in INCREMENT_KINDS:
+            number = self._count(mutation, found)
             if isinstance(number, Refusal):
                 return number
             counter = as_counter(number)
@@ -82,12 +82,13 @@ class Lookups:
         self._net[at] = operand
         return None
 
-    def _count(self, found: bytes | None, operand: bytes) -> int | Refusal:
-        if len(self.numbers) == INCREMENTS_MAX:
-            text = f"a transaction has at most {INCREMENTS_MAX} increments; split it, or use ADD, which has no limit"
+    def _count(self, mutation: Mutation, found: bytes | None) -> int | Refusal:
+        answers = mutation.kind == MutationKind.INCREMENT
+        if answers and len(self.numbers) == INCREMENTS_MAX:
+            text = f"a commit has at most {INCREMENTS_MAX} INCREMENTs; use INCREMENT_QUIET, which has no limit"
             return Refusal(ErrorCode.TOO_LARGE, text)
-        number = incremented(found, operand)
-        if not isinstance(number, Refusal):
+        number = incremented(found, mutation.value)
+        if answers and not isinstance(number, Refusal):
             self.numbers.append(number)
         return number
 

@@ -8,6 +8,7 @@ plain writes stay blind. Rows of keys that were set free stay until then, unless
 
 The rows, all in the space of `layout.META`::
 
+    00 "backlog" 00 version u64                            -> the clock u64 if that entry left overdue keys, else 0
     00 "clock"                                             -> clock of the cluster in ms u64, keys with a deadline u64
     00 "clock-at"                                          -> wall time in ms u64 at which the clock showed that
     00 "lease" 00 lease id u64                             -> time to live in ms u64, its keys u32, where to look next
@@ -23,17 +24,17 @@ The rows, all in the space of `layout.META`::
 from __future__ import annotations
 
 import struct
-from bisect import bisect_left, bisect_right
+from bisect import bisect_right
 from itertools import islice
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, RESULTS
+from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, EXACT, RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
 from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
-from kvorum.statemachine.expiry.former import FormerOverdue, FormerRows
+from kvorum.statemachine.expiry.former import FormerRows
 from kvorum.statemachine.rows.ages import AGES_KEY, Ages
 from kvorum.statemachine.rows.layout import (
     CURRENT,
@@ -43,7 +44,6 @@ from kvorum.statemachine.rows.layout import (
     KIND_EXPIRED,
     META,
     TOMBSTONE,
-    VERSION_LIMIT,
     family_varint,
     pack_u32,
     pack_u64,
@@ -52,7 +52,7 @@ from kvorum.statemachine.rows.layout import (
 from kvorum.statemachine.rows.staged_rows import StagedRows
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterator, Sequence
+    from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 
     from kvorum.core.entries import Entry
     from kvorum.core.expiry import Expiry
@@ -96,6 +96,8 @@ A lease that is half full of long keys looks for keys that were set free. So man
 It has then looked at all its keys before 625 KiB more are bound.
 """
 
+BACKLOG_PREFIX: Final = META + b"backlog\x00"
+BACKLOG_PREFIX_END: Final = META + b"backlog\x01"
 CLOCK_KEY: Final = META + b"clock"
 CLOCK_AT_KEY: Final = META + b"clock-at"
 LEASE_PREFIX: Final = META + b"lease\x00"
@@ -115,6 +117,7 @@ DEADLINE_PREFIX_END: Final = META + b"deadline\x01"
 EXPIRES_PREFIX: Final = META + b"expires\x00"
 EXPIRES_PREFIX_END: Final = META + b"expires\x01"
 ROWS: Final = (
+    (BACKLOG_PREFIX, BACKLOG_PREFIX_END),
     (CLOCK_KEY, CLOCK_AT_KEY + b"\x00"),
     (DEADLINE_PREFIX, DEADLINE_PREFIX_END),
     (EXPIRES_PREFIX, EXPIRES_PREFIX_END),
@@ -130,7 +133,9 @@ ROWS: Final = (
 _CLOCK: Final = struct.Struct(">QQ")
 _LEASE: Final = struct.Struct(">QI")
 _LEASED_KEY_AT: Final = len(LEASED_PREFIX) + 8
-_DEADLINE_KEY_AT: Final = len(DEADLINE_PREFIX) + 8
+DEADLINE_KEY_AT: Final = len(DEADLINE_PREFIX) + 8
+DEADLINE_IN_ROW: Final = slice(len(DEADLINE_PREFIX), DEADLINE_KEY_AT)
+"""Where a row of a deadline has that deadline in its key."""
 
 
 class Lease(NamedTuple):
@@ -157,25 +162,19 @@ ENDLESS: Final = Binding(0, 0)
 
 
 class Backlog(NamedTuple):
-    """Keys that ran out during downtime, and are more than one entry deletes (`overdue`). Only memory has this."""
+    """The keys that are due at a version, and that no entry has deleted yet (`overdue`). From `EXACT` on."""
 
     since: Index
-    """The entry that counted the downtime."""
+    """The entry that left them."""
     clock_ms: int
-    """What it set the clock to."""
-    former: FormerOverdue
-    until: Index = VERSION_LIMIT
-    """The entry that deleted the last of them."""
-    witnessed: bool = True
-    """False: the store was opened with keys that are due, for whatever reason."""
-
-    @property
-    def is_open(self) -> bool:
-        """Whether some are left."""
-        return self.until == VERSION_LIMIT
+    """Their deadlines are at or before this time; 0 if there are no such keys."""
 
 
-NO_BACKLOG: Final = Backlog(0, 0, FormerOverdue(), until=0)
+def _stored_backlog(view: View, end: bytes) -> Backlog:
+    """The last one whose row is below ``end``."""
+    for row, clock in view.iterate(BACKLOG_PREFIX, end, reverse=True):
+        return Backlog(int.from_bytes(row[-8:], "big"), int.from_bytes(clock, "big"))
+    return Backlog(0, 0)
 
 
 _Ending: TypeAlias = tuple[bytes, bytes]
@@ -213,6 +212,8 @@ class Lifetimes:
 
     def __init__(self, view: View, applied_index: Index = 0) -> None:
         self.former = FormerRows(applied_index)
+        self.replaced = FormerRows(applied_index)
+        """The deadlines of overdue keys that clients wrote anew, by the overdue write's version and key."""
         self.leases: dict[Index, Lease] = {
             _lease_id(key): Lease(*_LEASE.unpack_from(row)) for key, row in view.iterate(LEASE_PREFIX, LEASE_PREFIX_END)
         }
@@ -230,10 +231,11 @@ class Lifetimes:
         passed = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
         self.looked_to = next((key for key, _ in view.iterate(DEADLINE_PREFIX, passed)), passed)
         """No deadline lies below this key: without it a look would step over the remains of all that have passed."""
-        self.backlog = NO_BACKLOG
-        """The latest one."""
-        if self.looked_to != passed:
-            self.backlog = Backlog(applied_index, self.clock_ms, FormerOverdue(), witnessed=False)
+        self.backlog = _stored_backlog(view, BACKLOG_PREFIX_END)
+        """The present one."""
+        self.cut_at = 0
+        """How many deadlines the latest EXPIRY entry took, if its limits made it stop; else 0."""
+        self.deadlines_added_total = 0
         self.leases_ended_total = 0
         self.keys_expired_total = 0
 
@@ -242,6 +244,12 @@ class Lifetimes:
         ids = list(self.leases)
         begin = bisect_right(ids, after)
         return [(lease_id, self.leases[lease_id]) for lease_id in ids[begin : begin + limit]]
+
+    def backlog_at(self, view: View, version: Index) -> Backlog:
+        """The backlog of a readable version."""
+        if version >= self.backlog.since:
+            return self.backlog
+        return _stored_backlog(view, BACKLOG_PREFIX + pack_u64(version + 1))
 
     def clock_about(self, wall_ms: int) -> int:
         """What the leader's clock shows at a wall time; a wrong one misleads by no more than the log can be behind."""
@@ -276,7 +284,7 @@ def renewed_ms(view: View, lease_id: Index) -> int | None:
 def look_for_stale(view: View, lifetimes: Lifetimes, begin: bytes) -> tuple[int, bytes | None]:
     """How many deadlines an entry with this `Expiry.tidy_from` would remove, and where to go on; None at the end."""
     found = _slice(view.iterate(max(lifetimes.looked_to, DEADLINE_PREFIX + begin), DEADLINE_PREFIX_END))
-    rows = view.multi_get([CURRENT + row[_DEADLINE_KEY_AT:] for row, _ in found])
+    rows = view.multi_get([CURRENT + row[DEADLINE_KEY_AT:] for row, _ in found])
     stale = sum(row is None or pack_u64(row_version(row)) != at for row, (_, at) in zip(rows, found, strict=True))
     return stale, found[-1][0][len(DEADLINE_PREFIX) :] + b"\x00" if found else None
 
@@ -329,10 +337,12 @@ class StagedLifetimes:
         """Of those that the group has granted."""
         self._retired: list[tuple[bytes, bytes]] = []
         """Rows that it has removed, for `FormerRows`."""
+        self._replaced: list[tuple[bytes, bytes]] = []
+        """The same for `Lifetimes.replaced`."""
         self._count = len(known.leases)
         self.clock_ms, self._deadlines, self._looked_to = known.clock_ms, known.deadlines, known.looked_to
-        self._clock_at_ms, self._backlog = known.clock_at_ms, known.backlog
-        self._leases_ended = 0
+        self._clock_at_ms, self._backlog, self._cut_at = known.clock_at_ms, known.backlog, known.cut_at
+        self._leases_ended = self._deadlines_added = 0
         self.keys_expired = 0
         """Keys that the group has ended so far."""
         self.ended_bytes = 0
@@ -396,7 +406,7 @@ class StagedLifetimes:
             return lease_not_found(lease_id)
         ending: list[_Ending] = []
         yield from self._end_lease(lease_id, ending)
-        yield from self._end_keys(ending, version)
+        yield from self._end_keys(ending, version, {})
         return None
 
     def refusal(self, bindings: Sequence[tuple[bytes | None, bytes, Binding]]) -> Generator[None, None, Refusal | None]:
@@ -480,20 +490,18 @@ class StagedLifetimes:
         before = self._rows.get(EXPIRES_PREFIX + key)
         if before is None:
             self._deadlines += 1
+            self._deadlines_added += 1
         else:
             self._note_replaced(DEADLINE_PREFIX + before + key)
             self._rows.put(DEADLINE_PREFIX + before + key, None)
         self._rows.put(EXPIRES_PREFIX + key, deadline)
         self._rows.put(DEADLINE_PREFIX + deadline + key, version)
 
-    def _is_in_backlog(self, row: bytes) -> bool:
-        """Whether the row of a deadline belongs to a backlog that is open."""
-        return self._backlog.is_open and row < DEADLINE_PREFIX + pack_u64(self._backlog.clock_ms + 1)
-
     def _note_replaced(self, row: bytes) -> None:
         """The row of a deadline is about to go without ending its key: readers of a backlog may still ask for it."""
-        if self._is_in_backlog(row) and (written := self._rows.get(row)) is not None:
-            self._backlog.former.note(row[_DEADLINE_KEY_AT:], written, overdue=True)
+        is_overdue = int.from_bytes(row[DEADLINE_IN_ROW], "big") <= self._backlog.clock_ms
+        if is_overdue and (written := self._rows.get(row)) is not None:
+            self._replaced.append((written + row[DEADLINE_KEY_AT:], row[DEADLINE_IN_ROW]))
 
     def binding(self, key: bytes) -> Binding | None:
         """What a key that exists, as it lies in `current`, ends with."""
@@ -529,8 +537,8 @@ class StagedLifetimes:
         if row.startswith(LEASED_PREFIX):
             self._retired.append(_lease_of(row, version))
         else:
-            deadline = row[len(DEADLINE_PREFIX) : _DEADLINE_KEY_AT]
-            self._retired.append((EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], deadline + version))
+            deadline = row[DEADLINE_IN_ROW]
+            self._retired.append((EXPIRES_PREFIX + row[DEADLINE_KEY_AT:], deadline + version))
 
     def index_leases(self) -> Generator[None, None, int]:
         """Let the keys that were bound before `RESULTS` know their lease; how many. Only the next group sees it."""
@@ -579,65 +587,79 @@ class StagedLifetimes:
         for lease_id in expiry.leases:
             if self._lease(lease_id) is not None:
                 yield from self._end_lease(lease_id, ending)
-        index = int.from_bytes(version, "big")
-        jumps = expiry.clock_ms - self.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS
         self.clock_ms = max(self.clock_ms, expiry.clock_ms)
         self._clock_at_ms = time_ms if self.cluster_version >= DOWNTIME else 0
         for lease_id in expiry.renewed:
             if self._lease(lease_id) is not None:
                 self._rows.put(TIME_PREFIX + pack_u64(lease_id), pack_u64(time_ms))
-        end, overdue = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1), range(0)
-        if self._deadlines:
-            due = self._take_due(end)
-            self._deadlines -= len(due)
-            count = bisect_left(due, True, key=lambda each: not self._is_in_backlog(each[0]))
-            overdue = range(len(ending), len(ending) + count)
-            ending += [(row[_DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
-            self._retire_deadlines(due)
-        ended = yield from self._end_keys(ending, version)
-        if self._backlog.is_open:
-            self._backlog.former.entries.add(index)
-            for position, each in enumerate(ending):
-                if (position in overdue) != (each in ended):
-                    self._backlog.former.note(*each, overdue=position in overdue)
+        due = self._take_due()
+        ending += [(row[DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
+        self._retire_deadlines(due)
+        overdue = self._overdue_among(due)
+        ended = yield from self._end_keys(ending, version, overdue)
+        self._replaced += [(at + key, deadline) for (key, at), deadline in overdue.items() if (key, at) not in ended]
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
-        if jumps and self._deadlines and self._looked_to < end:
-            self._backlog = Backlog(index, self.clock_ms, FormerOverdue())
-        elif self._backlog.is_open and not (self._deadlines and self._is_in_backlog(self._looked_to)):
-            self._backlog = self._backlog._replace(until=index)
+
+    def note_backlog(self, index: Index, low_watermark: Index) -> bool:
+        """After an EXPIRY entry: note the keys that it has left overdue. Returns whether the backlog has changed."""
+        if self.cluster_version < EXACT:
+            return False
+        is_left = self._cut_at and any(self._rows.iterate(self._looked_to, self._due_end()))
+        clock_ms = self.clock_ms if is_left else 0
+        if clock_ms == self._backlog.clock_ms:
+            return False
+        self._backlog = Backlog(index, clock_ms)
+        passed = _slice(self._rows.iterate(BACKLOG_PREFIX, BACKLOG_PREFIX + pack_u64(low_watermark + 1)))
+        self._rows.remove(row for row, _ in passed[:-1])  # the last one may still hold at the watermark
+        self._rows.put(BACKLOG_PREFIX + pack_u64(index), pack_u64(clock_ms))
+        return True
+
+    def _overdue_among(self, due: Sequence[tuple[bytes, bytes]]) -> dict[_Ending, bytes]:
+        """The deadline of each of these rows that an earlier entry has left."""
+        end = DEADLINE_PREFIX + pack_u64(self._backlog.clock_ms + 1)
+        return {(row[DEADLINE_KEY_AT:], bound_at): row[DEADLINE_IN_ROW] for row, bound_at in due if row < end}
 
     def _retire_deadlines(self, due: Sequence[tuple[bytes, bytes]]) -> None:
         """`_retire_row` for many deadlines, with the rows that lead to them."""
-        rows, keys = [row for row, _ in due], [EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:] for row, _ in due]
+        rows, keys = [row for row, _ in due], [EXPIRES_PREFIX + row[DEADLINE_KEY_AT:] for row, _ in due]
+        self._deadlines -= len(due)
         self.ended_bytes += sum(map(len, rows))
         self._rows.remove(rows + keys)
-        note, deadline_at = self._retired.append, len(DEADLINE_PREFIX)
+        note = self._retired.append
         for key, (row, bound_at) in zip(keys, due, strict=True):
-            note((key, row[deadline_at:_DEADLINE_KEY_AT] + bound_at))
+            note((key, row[DEADLINE_IN_ROW] + bound_at))
 
     def _tidy(self, begin: bytes) -> None:
         """Remove those of the next deadlines whose keys were deleted or written anew."""
         found = _slice(self._rows.iterate(max(self._looked_to, DEADLINE_PREFIX + begin), DEADLINE_PREFIX_END))
-        bound = self._still_bound([(row[_DEADLINE_KEY_AT:], version) for row, version in found])
+        bound = self._still_bound([(row[DEADLINE_KEY_AT:], version) for row, version in found])
         for row, version in found:
-            if row[_DEADLINE_KEY_AT:] not in bound:
+            if row[DEADLINE_KEY_AT:] not in bound:
                 self._note_replaced(row)
                 self._retire_row(row, version)
-                self._rows.put(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], None)
+                self._rows.put(EXPIRES_PREFIX + row[DEADLINE_KEY_AT:], None)
                 self._deadlines -= 1
                 self.ended_bytes += len(row)
 
-    def _take_due(self, end: bytes) -> list[tuple[bytes, bytes]]:
-        """The rows of deadlines below ``end``, as many as one entry may end."""
-        due, size, size_max = [], 0, DUE_BYTES_MAX if self.counts_bytes else inf
-        for row, bound_at in self._rows.iterate(self._looked_to, end):
+    def _due_end(self) -> bytes:
+        """The rows of deadlines that the clock has reached are below this key."""
+        return DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
+
+    def _take_due(self) -> list[tuple[bytes, bytes]]:
+        """The rows of deadlines that are due, as many as one entry may end."""
+        due: list[tuple[bytes, bytes]] = []
+        self._cut_at = 0
+        if not self._deadlines:
+            return due
+        size, size_max = 0, DUE_BYTES_MAX if self.counts_bytes else inf
+        for row, bound_at in self._rows.iterate(self._looked_to, self._due_end()):
             due.append((row, bound_at))
             size += len(row)
             if len(due) == DUE_KEYS_MAX or size >= size_max:
-                self._looked_to = row
+                self._looked_to, self._cut_at = row, len(due)
                 return due
-        self._looked_to = end
+        self._looked_to = self._due_end()
         return due
 
     def _end_lease(self, lease_id: Index, ending: list[_Ending]) -> Generator[None, None, None]:
@@ -659,21 +681,27 @@ class StagedLifetimes:
             if position % SLICE_ROWS == 0:
                 yield
 
-    def _end_keys(self, ending: Sequence[_Ending], version: bytes) -> Generator[None, None, set[_Ending]]:
-        """Delete those keys that are still what the bound writes made of them, and give them."""
+    def _end_keys(
+        self, ending: Sequence[_Ending], version: bytes, overdue: Mapping[_Ending, bytes]
+    ) -> Generator[None, None, set[_Ending]]:
+        """
+        Delete those keys that are still what the bound writes made of them, and give them.
+
+        The history keeps the deadline of each ``overdue`` one, which tells a read of the past since when it was gone.
+        """
         ended: set[_Ending] = set()
         put, note, tombstone, suffix = self._put, self._changes.append, TOMBSTONE + version[1:], version + KIND_DELETE
         family = history = record = b""
         for start in range(0, len(ending), SLICE_ROWS):
             keys = self._still_bound(ending[start : start + SLICE_ROWS])
-            for key in keys:
+            for key, bound_at in keys.items():
                 if key[:FAMILY_ID_BYTES] != family:
                     family = key[:FAMILY_ID_BYTES]
                     history = HISTORY + family
                     record = version + KIND_EXPIRED + family_varint(int.from_bytes(family, "big"))
                 sized_key = pack_u32(len(key) - FAMILY_ID_BYTES) + key[FAMILY_ID_BYTES:]
                 put(CURRENT + key, tombstone)
-                put(history + sized_key + suffix, b"")
+                put(history + sized_key + suffix, overdue.get((key, bound_at), b""))
                 note(record + sized_key)  # `layout.change_record`
             self.keys_expired += len(keys)
             ended.update(keys.items())
@@ -707,6 +735,8 @@ class StagedLifetimes:
         known.owners |= self._owners
         for key, value in self._retired:
             known.former.note(key, value)
+        for key, value in self._replaced:
+            known.replaced.note(key, value)
         for lease_id, lease in self._leases.items():
             if lease is not None:
                 known.leases[lease_id] = lease
@@ -714,7 +744,8 @@ class StagedLifetimes:
                 known.leases.pop(lease_id, None)
                 known.owners.pop(lease_id, None)
         known.clock_ms, known.deadlines, known.looked_to = self.clock_ms, self._deadlines, self._looked_to
-        known.clock_at_ms, known.backlog = self._clock_at_ms, self._backlog
+        known.clock_at_ms, known.backlog, known.cut_at = self._clock_at_ms, self._backlog, self._cut_at
+        known.deadlines_added_total += self._deadlines_added
         known.leases_ended_total += self._leases_ended
         known.keys_expired_total += self.keys_expired
 

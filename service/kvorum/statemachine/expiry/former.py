@@ -15,8 +15,6 @@ GENERATION_BYTES: Final = 8 * 1024 * 1024
 """Two are kept: 40,000 to 80,000 rows with short keys."""
 ROW_BYTES: Final = 160
 """What a row takes beside its key."""
-EXCEPTION_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Of `FormerOverdue`: some 80,000 short keys."""
 
 
 class FormerRows:
@@ -42,30 +40,3 @@ class FormerRows:
         if self._young_bytes >= GENERATION_BYTES:
             self._old, self._young, self._young_bytes = self._young, {}, 0
             self.since, self._young_since = self._young_since, applied_index
-
-
-class FormerOverdue:
-    """Which writes of a backlog were overdue, once their deadlines are gone: as a rule those that its entries end."""
-
-    def __init__(self) -> None:
-        self.entries: set[Index] = set()
-        """The EXPIRY entries of the backlog."""
-        self._exceptions: dict[bytes, bool] = {}
-        self._keys: set[bytes] = set()
-        self._bytes = 0
-
-    def note(self, key: bytes, written: bytes, *, overdue: bool) -> None:
-        """Remember an overdue write that a client has replaced, or another one that such an entry ends."""
-        self._bytes += 2 * len(key) + ROW_BYTES
-        if self._bytes <= EXCEPTION_BYTES_MAX:
-            self._exceptions[written + key] = overdue
-            self._keys.add(key)
-
-    def has_ended(self, key: bytes, changed: Index) -> bool:
-        """Whether a key's newest change is surely its end as an overdue one, which saves a look at its history."""
-        return changed in self.entries and self._bytes <= EXCEPTION_BYTES_MAX and key not in self._keys
-
-    def was_overdue(self, key: bytes, written: bytes, replaced: Index) -> bool | None:
-        """Of a write that lasted until the version ``replaced``; None if there were too many exceptions to tell."""
-        usual = replaced in self.entries if self._bytes <= EXCEPTION_BYTES_MAX else None
-        return self._exceptions.get(written + key, usual)

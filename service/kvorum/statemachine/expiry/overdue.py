@@ -1,8 +1,8 @@
 """
-Keys that ran out during downtime and are still to be deleted, as reads and writes meet them (docs/design.md#downtime).
+Keys whose deadline has passed, and that are still to be deleted (docs/design.md#backlogs).
 
-Reads miss them. A write that would look at one is kept out of the log until the key is deleted, so entries mean what
-they always do.
+Such a key is *overdue*. Reads miss it, a write that looks at it finds nothing, and a transaction that has seen it
+conflicts. The last two follow from the store alone, so all replicas decide alike.
 """
 
 from __future__ import annotations
@@ -10,18 +10,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
-from kvorum.core.operations import (
-    ATOMIC_KINDS,
-    DEFAULT_FAMILY,
-    LOOKUP_KINDS,
-    AtomicCommit,
-    KeyRange,
-    Mutation,
-    MutationKind,
+from kvorum.statemachine.expiry.expiry import (
+    AT_DEADLINE,
+    DEADLINE_KEY_AT,
+    DEADLINE_PREFIX,
+    SLICE_ROWS,
+    binding_of,
 )
-from kvorum.statemachine.expiry.expiry import AT_DEADLINE, binding_of
 from kvorum.statemachine.rows.layout import (
+    CURRENT,
     FLAG_TOMBSTONE,
+    KIND_DELETE,
     KIND_SET,
     ROW_HEAD_BYTES,
     TOMBSTONE,
@@ -32,121 +31,135 @@ from kvorum.statemachine.rows.layout import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator
 
     from kvorum.core.ids import Index
-    from kvorum.core.operations import WriteOperation
     from kvorum.core.ports import View
-    from kvorum.statemachine.expiry.expiry import Backlog
-    from kvorum.statemachine.rows.families import FamilyEntry
+    from kvorum.statemachine.expiry.expiry import Backlog, Lifetimes
+    from kvorum.statemachine.expiry.former import FormerRows
+    from kvorum.statemachine.reads.recent import ReadSet
 
-NOT_YET: Final = Refusal(
-    ErrorCode.UNAVAILABLE, "this depends on a key that has run out, and the cluster is still deleting those; try again"
-)
 FORGOTTEN: Final = Refusal(
     ErrorCode.TRANSACTION_TOO_OLD,
-    "a key that was changed since may have run out during the downtime before this read version; take a new one",
+    "a key that was changed since may have expired before this read version; take a new one",
 )
 
-CONFLICT_KEYS_MAX: Final = 1000
-"""Keys that are looked up for a transaction that has read before the downtime: some milliseconds."""
-
 _MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
-_LOOKING: Final = ATOMIC_KINDS | LOOKUP_KINDS | {MutationKind.ADD_TO_COUNTER}
-_UNBOUND: Final = ~(MutationKind.LEASED | MutationKind.EXPIRING)
 
 
-def _has_run_out(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> bool:
-    """Whether the store has a deadline within the backlog for this write."""
-    binding = binding_of(get, key[1:], pack_u64(written)) if backlog.is_open else None
-    return binding is not None and binding.kind == AT_DEADLINE and binding.number <= backlog.clock_ms
+def _deadline_of(get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> int | None:
+    binding = binding_of(get, key[1:], pack_u64(written))
+    return binding.number if binding is not None and binding.kind == AT_DEADLINE else None
 
 
-def _is_overdue(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, row: bytes | None) -> bool:
+def is_overdue(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, row: bytes | None) -> bool:
+    """Whether a backlog holds a key, given as it lies in `current`, with its row there."""
     if row is None or row[0] == FLAG_TOMBSTONE or (written := row_version(row)) >= backlog.since:
         return False
-    return _has_run_out(backlog, get, key, written)
+    deadline = _deadline_of(get, key, written)
+    return deadline is not None and deadline <= backlog.clock_ms
 
 
-def _was_overdue(backlog: Backlog, view: View, key: bytes, version: Index) -> bool:
-    """The same for a key that may have changed after the version."""
-    prefix = history_prefix_of_current(key)
-    after = prefix + pack_u64(version + 1)
-    write, _ = next(iter(view.iterate(prefix, after, reverse=True)), (b"", b""))
-    if write[-1:] != KIND_SET or (written := history_version(write)) >= backlog.since:
-        return False
-    replaced = next((history_version(later) for later, _ in view.iterate(after, prefix + b"\xff")), 0)
-    overdue = backlog.former.was_overdue(key[1:], pack_u64(written), replaced)
-    if not overdue and _has_run_out(backlog, view.get, key, written):
-        overdue = True
-    if overdue is None or (overdue and not backlog.witnessed):
-        raise RequestRefusedError(*FORGOTTEN[:2])
-    return overdue
+class Hidden:
+    """The keys that reads miss at one version of a backlog."""
+
+    def __init__(
+        self,
+        backlog: Backlog,
+        version: Index,
+        view: View,
+        newest: Callable[[bytes], bytes | None],
+        replaced: FormerRows,
+    ) -> None:
+        """
+        Look at a store.
+
+        Args:
+            backlog: The one of that version.
+            version: At which the keys are read.
+            view: The store, or a snapshot of it.
+            newest: Reads a row of the store as it is now. A snapshot that lacks a deadline steps over all deleted ones
+                after it, so it is asked only for keys that have changed since it was taken.
+            replaced: `Lifetimes.replaced`.
+        """
+        self._backlog = backlog
+        self._version = version
+        self._view = view
+        self._newest = newest
+        self._replaced = replaced
+
+    def holds(self, key: bytes, row: bytes | None) -> bool:
+        """
+        Whether a read misses a key, given as it lies in `current`. Without a row, the key's history tells.
+
+        Raises:
+            RequestRefusedError: This node cannot tell.
+        """
+        if row is None or row_version(row) > self._version:
+            return self._was_overdue(key)
+        return is_overdue(self._backlog, self._newest if self._newest(key) == row else self._view.get, key, row)
+
+    def _was_overdue(self, key: bytes) -> bool:
+        prefix = history_prefix_of_current(key)
+        after = prefix + pack_u64(self._version + 1)
+        write, _ = next(iter(self._view.iterate(prefix, after, reverse=True)), (b"", b""))
+        if write[-1:] != KIND_SET or (written := history_version(write)) >= self._backlog.since:
+            return False
+        later, value = next(iter(self._view.iterate(after, prefix + b"\xff")), (b"", b""))
+        noted = (value if later[-1:] == KIND_DELETE else None) or self._replaced.get(pack_u64(written) + key[1:])
+        deadline = int.from_bytes(noted, "big") if noted else _deadline_of(self._view.get, key, written)
+        if deadline is None and self._version < self._replaced.since:
+            raise RequestRefusedError(*FORGOTTEN[:2])
+        return deadline is not None and deadline <= self._backlog.clock_ms
+
+    def left_out(
+        self, rows: Iterable[tuple[bytes, bytes] | None], *, past: bool = False
+    ) -> Iterator[tuple[bytes, bytes] | None]:
+        """The rows of a range, with a tombstone for each hidden key. ``past``: they come from a `PastRange`."""
+        for found in rows:
+            if found is None or (past and found[1][0] == FLAG_TOMBSTONE):
+                yield found
+            else:
+                key, row = found
+                yield (key, _MISSED) if self.holds(key, None if past else row) else found
 
 
-def hides(
-    backlog: Backlog, view: View, newest: Callable[[bytes], bytes | None], key: bytes, row: bytes | None, version: Index
-) -> bool:
-    """
-    Whether a read at a version of the backlog misses a key, given as it lies in `current`; no row: ask its history.
+class RanOut:
+    """Two searches for a key that a transaction has seen and that is overdue now. Both give the same verdict."""
 
-    ``newest`` reads a row of the store as it is now. A snapshot that lacks a deadline steps over all deleted ones after
-    it, so it is asked only for keys that have changed since it was taken.
+    def __init__(self, lifetimes: Lifetimes, view: View, read: ReadSet, read_version: Index) -> None:
+        self._lifetimes = lifetimes
+        self._view = view
+        self._read = read
+        self._seen = lifetimes.backlog_at(view, read_version)
+        """What the transaction has missed already."""
 
-    Raises:
-        RequestRefusedError: This node cannot tell.
-    """
-    if row is None or row_version(row) > version:
-        if row is not None and backlog.witnessed and backlog.former.has_ended(key[1:], row_version(row)):
-            return True
-        return _was_overdue(backlog, view, key, version)
-    if not backlog.is_open or not _is_overdue(backlog, newest if newest(key) == row else view.get, key, row):
-        return False
-    if not backlog.witnessed:
-        raise RequestRefusedError(*NOT_YET[:2])  # its leader may let writes find the key
-    return True
+    def by_keys(self) -> Iterator[bool | None]:
+        """The verdict by the rows of all keys that were read; None between slices."""
+        backlog, get = self._lifetimes.backlog, self._view.get
+        for count, (key, row) in enumerate(self._rows_read(), 1):
+            if is_overdue(backlog, get, key, row) and not is_overdue(self._seen, get, key, row):
+                yield True
+            if count % SLICE_ROWS == 0:
+                yield None
+        yield False
 
+    def _rows_read(self) -> Iterator[tuple[bytes, bytes | None]]:
+        for key in self._read.keys:
+            yield key, self._view.get(key)
+        for begin, end in zip(self._read.begins, self._read.ends, strict=True):
+            yield begin, None  # an empty range is work too
+            yield from self._view.iterate(begin, end)
 
-def without_overdue(
-    backlog: Backlog,
-    view: View,
-    newest: Callable[[bytes], bytes | None],
-    rows: Iterable[tuple[bytes, bytes] | None],
-    version: Index,
-    *,
-    past: bool = False,
-) -> Iterator[tuple[bytes, bytes] | None]:
-    """The rows of a range, with a tombstone for each key that `hides`. ``past``: they come from a `PastRange`."""
-    for found in rows:
-        if found is None or (past and found[1][0] == FLAG_TOMBSTONE):
-            yield found
-        else:
-            key, row = found
-            yield (key, _MISSED) if hides(backlog, view, newest, key, None if past else row, version) else found
-
-
-def keys_met(
-    backlog: Backlog, view: View, families: Mapping[bytes, FamilyEntry], operation: WriteOperation
-) -> list[tuple[bytes, bytes]] | None:
-    """Family and name of the overdue keys on which the outcome of a write depends; None if that takes a search."""
-    if not isinstance(operation, AtomicCommit):
-        return []
-    keys = [(each.family, each.key) for each in operation.mutations if each.kind & _UNBOUND in _LOOKING]
-    if operation.read_version < backlog.since:
-        if operation.conflict_ranges or len(operation.conflict_keys) > CONFLICT_KEYS_MAX:
-            return None
-        keys += [(DEFAULT_FAMILY, key) for key in operation.conflict_keys]
-    stored = (((family, key), families[family].current + key) for family, key in keys if family in families)
-    return [name for name, key in stored if _is_overdue(backlog, view.get, key, view.get(key))]
-
-
-def deletion(family: bytes, key: bytes, version: Index) -> AtomicCommit:
-    """
-    An ordinary transaction that deletes a key which is overdue at a version.
-
-    Safety: it conflicts with whatever replaces the key after that version, such as a write that is in the log already.
-    """
-    delete = (Mutation(MutationKind.DELETE, family, key),)
-    if family == DEFAULT_FAMILY:
-        return AtomicCommit(version, delete, conflict_keys=(key,))
-    return AtomicCommit(version, delete, conflict_ranges=(KeyRange(family, key, key + b"\0"),))
+    def by_deadlines(self) -> Iterator[bool | None]:
+        """The verdict by all deadlines that have passed since the read version; None between slices."""
+        backlog, get = self._lifetimes.backlog, self._view.get
+        begin = max(self._lifetimes.looked_to, DEADLINE_PREFIX + pack_u64(self._seen.clock_ms + 1))
+        rows = self._view.iterate(begin, DEADLINE_PREFIX + pack_u64(backlog.clock_ms + 1))
+        for count, (row, _) in enumerate(rows, 1):
+            key = CURRENT + row[DEADLINE_KEY_AT:]
+            if self._read.holds((key,)) and is_overdue(backlog, get, key, get(key)):
+                yield True
+            if count % SLICE_ROWS == 0:
+                yield None
+        yield False

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
+from kvorum.core.cluster_version import EXACT, EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
 from kvorum.core.codec import STEP_ITEMS, encode_commit
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import (
     APPLIED,
     ATOMIC_KINDS,
     DEFAULT_FAMILY,
+    INCREMENT_KINDS,
     LOOKUP_KINDS,
     AtomicCommit,
     KeyRange,
@@ -61,7 +62,7 @@ DELETE: Final = b"delete"
 STAMPED_KEY: Final = b"SET_VERSIONSTAMPED_KEY"
 STAMPED_VALUE: Final = b"SET_VERSIONSTAMPED_VALUE"
 CLEAR_RANGE: Final = b"CLEAR_RANGE"
-ADD_TO_COUNTER: Final = b"ADD_TO_COUNTER"
+INCREMENT: Final = b"INCREMENT"
 
 _KINDS: Final = {
     SET: MutationKind.SET,
@@ -72,13 +73,15 @@ _KINDS: Final = {
     CLEAR_RANGE: MutationKind.CLEAR_RANGE,
     b"IF_ABSENT": MutationKind.IF_ABSENT,
     b"IF_EQUAL": MutationKind.IF_EQUAL,
-    b"INCREMENT": MutationKind.INCREMENT,
+    INCREMENT: MutationKind.INCREMENT,
+    b"INCREMENT_QUIET": MutationKind.INCREMENT_QUIET,
     b"SET_KEEP_TTL": MutationKind.SET_KEEP_TTL,
     b"REMOVE": MutationKind.REMOVE,
     b"EXPIRE": MutationKind.EXPIRE,
-    ADD_TO_COUNTER: MutationKind.ADD_TO_COUNTER,
+    b"ADD_TO_COUNTER": MutationKind.ADD_TO_COUNTER,
 }
 _WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
+_COUNTING: Final = (*INCREMENT_KINDS, MutationKind.ADD_TO_COUNTER)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
 _INTEGER_BYTES_MAX: Final = 16
 
@@ -236,7 +239,7 @@ def _take_plain(
     operations: Sequence[Request], settings: ThriftSettings, cluster_version: int
 ) -> Steps[tuple[list[Any], _Numbered, int]]:
     """
-    Make mutations of the sets, deletes and additions that no check can refuse, which most operations are.
+    Make mutations of the sets, deletes and increments that no check can refuse, which most operations are.
 
     Returns:
         All mutations, with None in the place of the other operations; those others; the bytes of the plain ones.
@@ -255,12 +258,12 @@ def _take_plain(
                 made = _new(Mutation, (MutationKind.DELETE, DEFAULT_FAMILY, key, b""))
                 total += len(key)
             elif (
-                name == ADD_TO_COUNTER
+                name == INCREMENT
                 and value is not None
                 and len(value) == COUNTER_BYTES <= value_max
-                and cluster_version >= ONE_REQUEST
+                and cluster_version >= RESULTS
             ):
-                made = _new(Mutation, (MutationKind.ADD_TO_COUNTER, DEFAULT_FAMILY, key, value))
+                made = _new(Mutation, (MutationKind.INCREMENT, DEFAULT_FAMILY, key, value))
                 total += len(key) + len(value)
         mutations.append(made)
         if made is None:
@@ -350,7 +353,7 @@ def _mutation(index: int, operation: Request, family: bytes, cluster_version: in
         refuse(ErrorCode.INVALID_OPERATION, text)
     name = operation.type.decode()
     if kind in LOOKUP_KINDS:
-        check_cluster_version(cluster_version, RESULTS, name)
+        check_cluster_version(cluster_version, EXACT if kind == MutationKind.INCREMENT_QUIET else RESULTS, name)
     elif kind == MutationKind.ADD_TO_COUNTER:
         check_cluster_version(cluster_version, ONE_REQUEST, name)
     if kind in _WITHOUT_VALUE:
@@ -364,7 +367,7 @@ def _mutation(index: int, operation: Request, family: bytes, cluster_version: in
         check_stamp(value, f"operations[{index}].value")
     elif kind == MutationKind.CLEAR_RANGE:
         check_cluster_version(cluster_version, EXTENDED_OPERATIONS, name)
-    elif kind in (MutationKind.INCREMENT, MutationKind.ADD_TO_COUNTER) and len(value) != COUNTER_BYTES:
+    elif kind in _COUNTING and len(value) != COUNTER_BYTES:
         text = f"operations[{index}]: {name} takes a signed integer of {COUNTER_BYTES} bytes, not of {len(value)}"
         refuse(ErrorCode.INVALID_OPERATION, text)
     elif kind in ATOMIC_KINDS:

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-import contextlib
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST
 from kvorum.core.codec import encode_operation
-from kvorum.core.errors import ErrorCode, RequestRefusedError
+from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import LEASES_LISTED_MAX
 from kvorum.core.operations import GrantLease, RevokeLease
 from kvorum.core.queues import LOCKS, PLACE_BYTES_MAX, place_key, place_of
@@ -92,10 +91,9 @@ class GrantLeaseCall(ForWriters, WriteCall, method="grantLease"):
         """
         own = place_key(queue, lease_id)
         query = RangeQuery(LOCKS, queue + b"\x00", end=own, end_or_equal=True, limit=1)
-        with contextlib.suppress(RequestRefusedError):  # the place is granted, whatever else the queue holds
-            for found in islice(self.connection.edge.state.scan(query), FIRST_SLICES_MAX):
-                if not isinstance(found, int):
-                    return bool(found.pairs) and found.pairs[0][0] == own
+        for found in islice(self.connection.edge.state.scan(query), FIRST_SLICES_MAX):
+            if not isinstance(found, int):
+                return bool(found.pairs) and found.pairs[0][0] == own
         return None
 
 

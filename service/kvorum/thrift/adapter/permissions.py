@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.codec import STEP_ITEMS
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.operations import BOUND_BYTES, DEFAULT_FAMILY, MutationKind
+from kvorum.core.operations import BOUND_BYTES, DEFAULT_FAMILY, INCREMENT_KINDS, MutationKind
 from kvorum.security.accounts import Right
 from kvorum.statemachine.expiry.expiry import lease_of_another
 from kvorum_idl._strings import BULK_MIN
@@ -150,7 +150,7 @@ on integers make values as long as their operand.
 """
 
 _CONDITIONS: Final = (MutationKind.IF_ABSENT, MutationKind.IF_EQUAL)
-_ANSWERING: Final = (MutationKind.INCREMENT, MutationKind.REMOVE, MutationKind.EXPIRE, MutationKind.ADD_TO_COUNTER)
+_ANSWERING: Final = (*INCREMENT_KINDS, MutationKind.REMOVE, MutationKind.EXPIRE, MutationKind.ADD_TO_COUNTER)
 """They tell the client what they found, and so need that right too."""
 
 _BLIND: Final = frozenset({MutationKind.SET, MutationKind.DELETE, MutationKind.SET | MutationKind.EXPIRING})

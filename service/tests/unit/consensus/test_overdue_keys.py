@@ -1,4 +1,4 @@
-"""What clients meet while a leader deletes the keys that ran out during downtime (docs/design.md#downtime)."""
+"""What clients meet while a leader deletes keys whose time is over (docs/design.md#backlogs)."""
 
 from __future__ import annotations
 
@@ -6,11 +6,11 @@ import random
 
 import pytest
 
+from kvorum.core.cluster_version import FENCES
 from kvorum.core.codec import encode_operation
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.expiry import Expiry
-from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, Mutation, MutationKind, bound
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.expiry import expiry, former
@@ -36,8 +36,12 @@ def after_downtime(**settings):
     return node
 
 
+def before_downtime(node):
+    return max(entry.index for entry in node.entries if entry.kind == EntryKind.COMMAND)
+
+
 def drain(node):
-    node.run_until(lambda: not node.state.lifetimes.backlog.is_open)
+    node.run_until(lambda: not node.state.lifetimes.backlog.clock_ms)
 
 
 def number(count):
@@ -78,7 +82,7 @@ def test_node_is_ready_at_once_and_no_read_shows_what_ran_out():
     assert state.read_at(b"", LAST, state.applied_index) is None
     assert keys(state) == keys(state, state.applied_index, limit=2) == [b"kept", b"later"]
     assert keys(state, reverse=True, offset=1) == [b"kept"]
-    assert state.read_at(b"", LAST, state.lifetimes.backlog.since - 1) == ONE
+    assert state.read_at(b"", LAST, before_downtime(node)) == ONE
     drain(node)
     assert state.lifetimes.keys_expired_total == 600
     assert keys(state) == [b"kept", b"later"]
@@ -100,7 +104,7 @@ def test_embedded_node_deletes_them_all_first():
         bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000),
     ],
 )
-def test_write_that_looks_at_an_overdue_key_finds_it_deleted(mutation):
+def test_write_that_looks_at_an_overdue_key_finds_nothing(mutation):
     """Long before the backlog has come to that key, and what the write has made outlasts the backlog."""
     node = after_downtime()
 
@@ -113,8 +117,8 @@ def test_write_that_looks_at_an_overdue_key_finds_it_deleted(mutation):
     assert node.read(LAST) == made
 
 
-def test_write_in_the_log_is_not_deleted_for_the_write_behind_it():
-    """The leader's store still has the overdue key when it looks at the second write."""
+def test_write_finds_what_the_write_before_it_has_made_of_an_overdue_key():
+    """Both are in one group."""
     node = after_downtime()
     send(node, put(LAST, number(40)))
 
@@ -125,12 +129,12 @@ def test_write_in_the_log_is_not_deleted_for_the_write_behind_it():
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(6))
 def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed):
-    """They meet each other and the backlog's own entries. The replica knows of no backlog, like an earlier release."""
+    """They meet each other and the backlog's own entries."""
     chance, node = random.Random(seed), Node(outstanding_max=(8, 1000)[seed % 2])
     names = [(family, b"k%03d" % each) for family in (b"", b"other") for each in range(300)]
     node.commit(*(bound(Mutation(MutationKind.SET, *name, number(1000)), ttl_ms=60_000) for name in names))
     node.down_for(90)
-    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
+    node.run_until(lambda: node.state.lifetimes.backlog.clock_ms)
     model, answers, version = {}, [], node.state.applied_index
     for _ in range(80):
         chosen = chance.sample(names[:40] + names[280:320] + names[-10:], chance.choice((1, 1, 3)))
@@ -141,13 +145,12 @@ def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed)
         node.run(chance.choice((0, 0, 0.01)))
     node.run_until(lambda: all(waiter.outcome is not None for waiter, _ in answers))
 
-    assert node.state.lifetimes.backlog.is_open
+    assert node.state.lifetimes.backlog.clock_ms
     assert [waiter.outcome.numbers for waiter, _ in answers] == [expected for _, expected in answers]
     drain(node)
     assert {node.state.read_at(*name, version) for name in names} == {None}
     replica = KvStoreExecutor(MemoryEngine())
-    for entry in [Entry.create(1, 1, EntryKind.NOOP, 0, b""), *node.entries]:
-        replica.lifetimes.backlog = expiry.NO_BACKLOG
+    for entry in [Entry.create(1, 1, EntryKind.NOOP, 0, b""), *{each.index: each for each in node.entries}.values()]:
         replica.apply_group([entry])
     for state in (node.state, replica):
         assert {name: value for name in names if (value := state.get(*name))} == {
@@ -158,10 +161,10 @@ def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed)
 def test_transaction_replaces_a_key_that_it_has_missed():
     """The new value stays, with its own time. One that read before the downtime may have seen the key."""
     node = after_downtime()
-    before, now = node.state.lifetimes.backlog.since - 1, node.state.applied_index
+    before, now = before_downtime(node), node.state.applied_index
 
     ranges = (KeyRange(b"", b"k", b"l"),)
-    assert outcome(node, put(b"other"), version=before, conflict_ranges=ranges).code == ErrorCode.UNAVAILABLE
+    assert outcome(node, put(b"other"), version=before, conflict_ranges=ranges).code == ErrorCode.CONFLICT
     assert outcome(node, put(b"other"), version=before, conflict_keys=(b"k598",)).code == ErrorCode.CONFLICT
     assert isinstance(outcome(node, put(b"other"), version=before, conflict_keys=(b"kept",)), Applied)
     assert isinstance(outcome(node, put(LAST, b"new", ttl_ms=600_000), version=now, conflict_keys=(LAST,)), Applied)
@@ -191,7 +194,7 @@ def test_version_of_a_backlog_stays_as_it_was_read(change, count):
     node.commit(put(b"kept"), put(b"later", ttl_ms=3_600_000), put(b"soon", ttl_ms=92_000))
     node.commit(bound(put(b"leased"), lease_id=lease))
     node.down_for(90)
-    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
+    node.run_until(lambda: node.state.lifetimes.backlog.clock_ms)
     state, version = node.state, node.state.applied_index
     live = [b"kept", b"later", b"leased", b"soon"]
 
@@ -201,7 +204,7 @@ def test_version_of_a_backlog_stays_as_it_was_read(change, count):
 
     check()
     assert isinstance(outcome(node, *CHANGES[change]), Applied)
-    assert state.lifetimes.backlog.is_open
+    assert state.lifetimes.backlog.clock_ms
     check()
     drain(node)
     check()
@@ -236,44 +239,69 @@ def test_entry_of_a_backlog_also_ends_keys_that_were_not_overdue():
 
 
 def test_reader_begins_anew_after_more_changes_than_a_node_remembers(monkeypatch):
-    """Later writes, and keys that have not changed, are read as always."""
-    monkeypatch.setattr(former, "EXCEPTION_BYTES_MAX", 0)
+    """Keys that have not changed are read as always."""
+    monkeypatch.setattr(former, "GENERATION_BYTES", 0)
     node = after_downtime()
-    state, version = node.state, node.commit(put(b"new", b"1"))
-    node.commit(put(b"new", b"2"), put(LAST))
+    state, version = node.state, node.state.applied_index
+    node.commit(put(LAST))
     drain(node)
 
     assert refusal(state.read_at, b"", LAST, version) == ErrorCode.TRANSACTION_TOO_OLD
     assert refusal(keys, state, version) == ErrorCode.TRANSACTION_TOO_OLD
-    assert (state.read_at(b"", b"new", version), state.read_at(b"", b"kept", version)) == (b"1", b"v")
+    assert state.read_at(b"", b"kept", version) == b"v"
 
 
-def test_store_that_is_opened_meanwhile_refuses_reads_of_overdue_keys():
-    """It cannot know why they are due, nor whether its leader keeps writes from finding them."""
+def test_store_that_is_opened_meanwhile_hides_the_same_keys():
+    """As after a restart."""
     node = after_downtime()
     opened = KvStoreExecutor(node.state._engine)
 
-    assert refusal(opened.get, b"", LAST) == ErrorCode.UNAVAILABLE
-    assert opened.get(b"", b"kept") == b"v"
+    assert (opened.get(b"", LAST), opened.get(b"", b"kept")) == (None, b"v")
 
 
-def test_next_leader_deletes_the_rest_before_it_serves():
-    """Keys that ran out during its election are not hidden."""
+def test_next_leader_serves_at_once_and_hides_what_ran_out_in_its_election():
+    """It does not wait for the backlog of its predecessor."""
     node = after_downtime()
+    node.commit(put(b"brief", ttl_ms=1000))
     node.down_for(2)
 
-    assert node.read(b"kept") == b"v"
+    assert (node.read(b"kept"), node.read(b"brief"), node.read(LAST)) == (b"v", None, None)
+    assert node.state.lifetimes.keys_expired_total < 100
+
+
+def test_leader_below_the_cluster_version_deletes_them_all_first():
+    """Its followers may not know of backlogs."""
+    node = after_downtime(cluster_version_max=FENCES)
+
     assert node.state.lifetimes.keys_expired_total == 600
 
 
-def test_mass_expiry_under_a_leader_hides_and_refuses_nothing():
-    """Those keys end late, for reads and writes alike."""
-    node = Node()
-    node.commit(*(put(b"k%03d" % number, ONE, ttl_ms=20_000) for number in range(600)))
-    node.run_until(lambda: node.state.lifetimes.keys_expired_total)
+@pytest.mark.parametrize("settings", [{}, {"time": EMBEDDED}], ids=["server", "embedded"])
+def test_key_behind_a_mass_expiry_is_gone_in_time(settings):
+    """A counter then begins anew, and lives for its new time."""
+    node = Node(**settings)
+    node.commit(*(put(b"k%04d" % number, ttl_ms=1000) for number in range(1500)))
+    node.commit(put(b"code", ttl_ms=1000), put(b"counter", number(7), ttl_ms=1000))
+    node.run(2)
 
-    assert node.read(LAST) == ONE
-    assert isinstance(outcome(node, Mutation(MutationKind.ADD, b"", LAST, ONE)), Applied)
+    assert node.read(b"code") is None
+    increment = bound(Mutation(MutationKind.INCREMENT, b"", b"counter", ONE), ttl_ms=600_000)
+    assert outcome(node, increment).numbers == (1,)
+    assert node.state.lifetimes.keys_expired_total < 1000
+    drain(node)
+    assert node.read(b"counter") == ONE
+
+
+@pytest.mark.slow
+@pytest.mark.essential
+def test_deletion_keeps_up_with_writers():
+    """They add ten times as many deadlines in each turn as one entry ends."""
+    node, lags_s = Node(), []
+    for turn in range(150):
+        node.commit(*(put(b"%d %d" % (turn, number), ttl_ms=100) for number in range(30)))
+        lags_s.append(node.subject.timekeeper.lag_s())
+
+    assert 0 < max(lags_s) < 0.5
 
 
 def test_quota_refuses_an_increment_of_an_overdue_key_but_not_its_removal():
@@ -284,16 +312,4 @@ def test_quota_refuses_an_increment_of_an_overdue_key_but_not_its_removal():
 
     assert outcome(node, Mutation(MutationKind.REMOVE, b"", LAST)).existed == 0
     assert refused.outcome.code == ErrorCode.QUOTA_EXCEEDED
-    assert node.state.lifetimes.backlog.is_open
-
-
-def test_longest_key_of_another_family_is_deleted_for_its_write():
-    """The end of its conflict range is a byte longer than a key may be."""
-    node, name = Node(), (b"other", b"z" * KEY_BYTES_MAX)
-    node.commit(*(put(b"k%03d" % each, ONE, ttl_ms=60_000) for each in range(600)))
-    node.commit(bound(Mutation(MutationKind.SET, *name, number(7)), ttl_ms=61_000))
-    node.down_for(90)
-    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
-
-    assert outcome(node, Mutation(MutationKind.INCREMENT, *name, ONE)).numbers == (1,)
-    assert node.state.lifetimes.backlog.is_open
+    assert node.state.lifetimes.backlog.clock_ms

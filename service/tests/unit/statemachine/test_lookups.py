@@ -213,6 +213,19 @@ def test_retry_gets_the_most_numbers_that_a_commit_may_have(store):
     assert store.executor.get(b"", b"n") == packed(-INCREMENTS_MAX)
 
 
+def test_quiet_increments_have_no_limit_and_follow_the_same_rules(store):
+    """The key keeps its deadline, and an overflow refuses the whole commit."""
+    quiet = Mutation(Kind.INCREMENT_QUIET, b"", b"n", packed(1))
+    store.one(store.RISE)
+    store.one(commit(bound(quiet, ttl_ms=5000)))
+
+    assert store.one(commit(*[quiet] * 100, increment(b"n"))).numbers == (102,)
+    assert store.code(commit(quiet, quiet._replace(value=packed(2**63 - 1)))) == "OVERFLOW"
+    assert store.executor.get(b"", b"n") == packed(102)
+    store.one(Expiry(CLOCK_STEP_MS + 5000))
+    assert store.executor.get(b"", b"n") is None
+
+
 def test_conditional_delete_frees_space():
     """So a store at its quota takes it."""
     condition = Mutation(Kind.IF_EQUAL, b"", b"k", b"v")

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.core.cluster_version import RESULTS
+from kvorum.core.cluster_version import FENCES, RESULTS
 from kvorum.core.codec import encode_operation, operation_flaw, passes_quota
 from kvorum.core.operations import GrantLease
 from kvorum.core.queues import place_key
 from kvorum.security.accounts import Account, Grant
-from kvorum.statemachine.expiry.expiry import Backlog
-from kvorum.statemachine.expiry.former import FormerOverdue
 from kvorum_client import tuples
 from kvorum_client.database._aio.leases import LOCKS
 from kvorum_idl import Operation
@@ -42,13 +40,16 @@ async def test_places_are_given_in_order_and_end_with_their_leases(edge, line):
     assert (await join(line)).first
 
 
-async def test_place_is_granted_although_the_node_may_not_read_its_queue(edge, line):
-    """It has restarted among keys that are due, and one of them lies there. The client has to look for itself."""
+async def test_quiet_increment_needs_its_cluster_version_and_the_right_to_read(edge, line):
+    """Its refusal would tell what the key holds."""
+    quiet = Operation("INCREMENT_QUIET", b"k", ONE, ttl_ms=5000)
+    rise(edge, FENCES)
+    assert "needs cluster version 10" in (await commit(line, quiet)).error
     rise(edge)
-    await line.call("setKey", key=b"q\x01", value=b"", column_family=LOCKS, ttl_ms=1000)
-    edge.executor.lifetimes.backlog = Backlog(edge.executor.applied_index + 1, 10**9, FormerOverdue(), witnessed=False)
-    reply = await join(line)
-    assert (reply.success, reply.first) == (True, None)
+    reply = await commit(line, quiet)
+    assert (reply.success, reply.numbers) == (True, None)
+    close(edge, anonymous=Account(grants=(Grant("write", None, b"a", b"z"),)))
+    assert (await commit(line, quiet)).error_code == "UNAUTHENTICATED"
 
 
 async def test_what_is_out_of_shape_is_refused(edge, line):
