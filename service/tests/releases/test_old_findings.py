@@ -81,7 +81,8 @@ async def test_rebuild_ends_the_difference_and_the_old_scan_is_finished(release,
 def test_marks_are_read_field_by_field(release, tmp_path) -> None:
     """A line that is not understood counts as a wrong checksum, with the whole line as its cause."""
     checksum, read = (release.extract(kind, tmp_path / kind) for kind in ("notes", "findings"))
-    (of_checksum,), (of_read,) = (tmp_path.glob(f"{kind}/data/*/state*/DAMAGED") for kind in ("notes", "findings"))
+    (of_checksum,) = tmp_path.glob("notes/data/*/state*/DAMAGED")
+    (of_read,) = tmp_path.glob(f"findings/data/node_{UNREADABLE}/state*/DAMAGED")
     (table,) = (table for table in of_checksum.parent.glob("*.sst") if table.name in checksum["cause"])
     offset = int(checksum["cause"].partition(" offset ")[2].split()[0])
 
@@ -89,6 +90,16 @@ def test_marks_are_read_field_by_field(release, tmp_path) -> None:
         Finding(checksum["cause"], Fault.CHECKSUM, f"{table.parent.name}/{table.name}", offset)
     ]
     assert decode_mark(of_read.read_text()) == [Finding(read["cause"], Fault.READ, read["unreadable"])]
+
+
+def test_mark_of_an_outvoted_node_keeps_its_meaning(release, tmp_path) -> None:
+    """A release before 0.12.0 left such a node unmarked."""
+    release.extract("findings", tmp_path)
+
+    marks = tmp_path.glob(f"data/node_{ODD}/state*/DAMAGED")
+
+    faults = [finding.fault for mark in marks for finding in decode_mark(mark.read_text())]
+    assert faults == [Fault.OUTVOTED] * release.has_verdicts
 
 
 def test_notes_on_peers_count_after_the_release_has_relocated_them(release, tmp_path) -> None:

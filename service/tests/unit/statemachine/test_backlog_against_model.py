@@ -69,8 +69,11 @@ class Play:
         return self.outcomes[-1]
 
     def step(self):
-        self.chance.choices((self.fill, self.tick, self.write, self.transact), (1, 4, 5, 4))[0]()
-        self.model.seen[self.store.executor.applied_index] = dict(self.model.values)
+        """A transaction follows each move of the clock, because it may have read just before."""
+        chosen = self.chance.choices((self.fill, self.tick, self.write, self.transact), (2, 4, 5, 2))[0]
+        for action in (chosen, self.transact) if chosen == self.tick else (chosen,):
+            action()
+            self.model.seen[self.store.executor.applied_index] = dict(self.model.values)
 
     def deadline(self, key):
         """The store's own, which the model takes over if it is as far away as it may be."""
@@ -79,13 +82,13 @@ class Play:
         return deadline
 
     def fill(self):
-        keys, ttl_ms = self.chance.sample(KEYS, 14), self.chance.choice(TTLS_MS)
+        keys, ttl_ms = self.chance.sample(KEYS, self.chance.choice((3, 14))), self.chance.choice(TTLS_MS)
         self.apply(self.store.commit(0, *(bound(self.store.set(key, number(1)), ttl_ms=ttl_ms) for key in keys)))
         for key in keys:
             self.model.write(key, 1, self.deadline(key))
 
     def tick(self):
-        clock_ms = self.model.clock_ms + self.chance.choice((0, 300, 1100))
+        clock_ms = self.model.clock_ms + self.chance.choice((0, 300, 1600))
         self.apply(Expiry(clock_ms, tidy_from=self.chance.choice((None, None, b""))))
         self.model.expire(clock_ms)
 
@@ -101,7 +104,7 @@ class Play:
 
     def transact(self):
         """It conflicts if what it has seen is gone. If no row of it has changed either, it passes."""
-        version = self.chance.choice([*self.model.seen][-6:])
+        version = self.chance.choice([*self.model.seen][-4:])
         gone = [key for key in self.model.seen[version] if key not in self.model.values]
         begin = KEYS.index(self.chance.choice(self.chance.choice((gone or KEYS, KEYS))))
         read = KEYS[begin : begin + self.chance.choice((1, 2, 3))]
