@@ -40,6 +40,9 @@ COUNTER_BYTES: Final = 8
 COUNTER_LIMIT: Final = 1 << 63
 """Integers from here on are no counters."""
 
+INCREMENTS_MAX: Final = 30
+"""Increments of one commit that return their sum. Its session keeps those for a retry, in 255 bytes."""
+
 _COUNTER_DIGITS_MAX: Final = 19
 
 

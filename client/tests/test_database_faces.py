@@ -16,7 +16,7 @@ from kvorum_client.database._aio.codecs import codec_named
 from kvorum_client.database._aio.url import Address, parse
 
 PAIRS = sorted(name.removeprefix("Async") for name in kvorum.__all__ if name.startswith("Async"))
-OF_ONE_FACE = {"db", "transaction", "changes", "client", "space", "codec", "beyond", "check_numbers", "name_conflict"}
+OF_ONE_FACE = {"db", "transaction", "changes", "client", "space", "codec", "beyond", "name_conflict"}
 """A blocking object's async twin, and what is reached through that."""
 
 

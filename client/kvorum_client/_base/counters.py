@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
 from kvorum_client.errors import InvalidRequestError
 from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT, as_counter, counter_of
@@ -11,8 +11,15 @@ _TOO_LARGE: Final = "counters and their amounts are signed integers of 64 bits, 
 _IF_JSON: Final = ". If it is an integer in JSON, db.increment(key, 0) makes it a counter"
 
 
-class NotACounterError(InvalidRequestError):
+class NotACounterError(InvalidRequestError, TypeError):
     """An increment found a value that is not an integer. Nothing was written."""
+
+    key: Any = None
+    """After a failed commit: the key that holds this value, as `ConflictError.key` has it."""
+
+    def __str__(self) -> str:
+        text = super().__str__()
+        return text if self.key is None else f"key {self.key!r}: {text}"
 
 
 class CounterOverflowError(InvalidRequestError):

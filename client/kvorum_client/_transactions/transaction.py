@@ -21,6 +21,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct, struct_type
+from kvorum_client._transactions.increments import first_without_counter, quieted
 from kvorum_client._transactions.overlay import (
     DEFAULT_END,
     DEFAULT_FAMILY,
@@ -40,6 +41,7 @@ from kvorum_client.errors import (
     TransactionTooOldError,
     UnreadableError,
 )
+from kvorum_idl.values import INCREMENTS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -132,8 +134,8 @@ class Transaction:
         self._seen: tuple[bytes, int] | None = None
         """One of them, and a version at which it was stored."""
         self._unmet: KvorumError | None = None
-        self._counters: dict[bytes, Callable[[bytes | None], None]] = {}
-        """Keys of `add_to_counter`, with their checks."""
+        self._increments = 0
+        """How many were made, undone ones included."""
         self._contender = contender
         self._first_reads: list[Read] = []
         self._asking = 0
@@ -159,7 +161,7 @@ class Transaction:
         self.generated_values: tuple[bytes, ...] = ()
         """Final values of the versionstamped values, in the order of the calls, after the commit."""
         self.incremented: tuple[int, ...] = ()
-        """The results of the increments, in the order of the calls, after the commit."""
+        """The results of the first 30 increments, in the order of the calls, after the commit."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -496,15 +498,16 @@ class Transaction:
 
     def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
         """
-        Add ``amount`` to a counter at the commit, as `KvorumClient.increment` does; `incremented` has the result.
+        Add ``amount`` to a counter at the commit, as `KvorumClient.increment` does.
 
-        The key is not read, so it causes no conflict. If the increment fails, the whole commit fails. A transaction may
-        have up to 30 increments; `add` has no such limit.
+        The key is not read, so it causes no conflict. If the increment fails, the whole commit fails. `incremented`
+        has the results of the first 30 increments.
         """
         operand, ends = as_amount(amount), binding(None, ttl_s)
         with contextlib.suppress(UnreadableError):
             incremented(self.written(key, family=family)[1], operand)  # raises if an own write makes it fail
         self._operate("INCREMENT", key, operand, family, **ends)
+        self._increments += 1
 
     def delete(self, key: Data, *, family: str | None = None) -> None:
         """Delete a key at the commit; this transaction's reads see the deletion at once."""
@@ -535,20 +538,6 @@ class Transaction:
         operands of `min` and `max`.
         """
         self._operate("ADD", key, _number("amount", amount), family)
-
-    def _add_to_counter(self, key: bytes, amount: int, check: Callable[[bytes | None], None]) -> bool:
-        """
-        Do `add`, and have the commit look at what the key holds; False if the cluster cannot, and nothing was done.
-
-        If that is no counter of eight bytes, ``check`` is given the value: it raises, or the addition is done.
-        """
-        if not takes_one_request(self._caller):
-            return False
-        self._must_be_open()
-        operand = _number("amount", amount)
-        self._scopes.write(operation("ADD_TO_COUNTER", key, operand, None), self._given)
-        self._counters[key] = check
-        return True
 
     def min(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
         """At the commit, store the smaller of the key's value and ``number``, both unsigned; ``number`` if missing."""
@@ -784,7 +773,7 @@ class Transaction:
         keys, ranges = self._conflicts.normalised()
         fields: dict[str, object] = {
             "read_version": version,
-            "operations": self._operations,
+            "operations": quieted(self._operations) if self._increments > INCREMENTS_MAX else self._operations,
             "read_conflict_keys": keys,
             "read_conflict_ranges": [
                 new_struct("ConflictRange", begin_key=begin, end_key=end, column_family=family)
@@ -793,8 +782,6 @@ class Transaction:
             or None,
         }
         reply = await self._deliver(fields)
-        if reply.unmet:
-            reply = await self._deliver(fields | {"operations": await self._checked_here()})
         self.committed_version, self._is_unconfirmed = int(reply.committed_version), False
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
@@ -808,18 +795,9 @@ class Transaction:
             except KvorumError as problem:
                 if isinstance(problem, NotACounterError):
                     problem.args = (f"{problem}{_IF_JSON}",)
+                    problem.key = await first_without_counter(self._ask, self._operations)
                 if self.on_failure is None or not await self.on_failure(problem):
                     raise
-
-    async def _checked_here(self) -> list[Any]:
-        """The cluster has found a value that is no counter: raise what its check does, or give plain additions."""
-        keys = [*dict.fromkeys(each.key for each in self._operations if each.type == "ADD_TO_COUNTER")]
-        for key, found in zip(keys, await look_up(self._ask, keys, {"consistency": "read_index"}), strict=True):
-            self._counters[key](found.value)
-        return [
-            operation("ADD", each.key, each.value, None) if each.type == "ADD_TO_COUNTER" else each
-            for each in self._operations
-        ]
 
     async def finish(self) -> None:
         """Commit, unless the transaction is already committed or cancelled. Re-raises the error of a failed commit."""

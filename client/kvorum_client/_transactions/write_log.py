@@ -52,8 +52,6 @@ def _apply(overlay: Overlay, operations: list[Any]) -> None:
                 overlay.write_stamped_key(family, step.key)
             case "SET_VERSIONSTAMPED_VALUE":
                 overlay.write(family, step.key, UNDECIDED)
-            case "ADD_TO_COUNTER":
-                overlay.operate(family, step.key, "ADD", step.value)
             case "INCREMENT":
                 with contextlib.suppress(NotACounterError, CounterOverflowError):  # the commit raises it
                     overlay.operate(family, step.key, "INCREMENT", step.value)

@@ -33,9 +33,6 @@ KEY_TTL_MS_MIN = 100
 KEY_TTL_MS_MAX = 10 * TTL_MS_MAX
 """The longest, ten years; before cluster version 7 that of a lease. Part of the format."""
 
-INCREMENTS_MAX = 30
-"""Increments of one commit: its session keeps their numbers for a retry, in 255 bytes. Part of the format."""
-
 GET_MANY_KEYS_MAX = 1000
 """Keys of one getMany, which are looked up without a pause: some milliseconds."""
 

@@ -26,6 +26,7 @@ def timed(kind, *keys, ttl_ms=1000):
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("fault", ["follower restarts", "leader restarts", "none"])
 def test_key_behind_a_backlog_is_gone_for_reads_and_increments(algorithm, fault, monkeypatch):
+    """Each counter begins anew, and outlasts the backlog."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world = World(1, bounds=Bounds(algorithm=algorithm))
     counters = {node_id: b"counter %d" % node_id for node_id in world.node_ids}

@@ -11,7 +11,7 @@ from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._base.interrupts import pass_on, sheltered
 from kvorum_client._connections.tokens import Token
 from kvorum_client.database._aio import isolation
-from kvorum_client.database._aio.aio_transaction import AsyncTransaction, _add_at_once, _set_all
+from kvorum_client.database._aio.aio_transaction import AsyncTransaction, _set_all
 from kvorum_client.database._aio.changes import AsyncChanges
 from kvorum_client.database._aio.codecs import (
     as_codec,
@@ -261,23 +261,8 @@ class AsyncDatabase:
                     raise
 
     async def add(self, key: Key, amount: int = 1) -> None:
-        """
-        Atomically add ``amount`` to an integer value, and remove the key's TTL. A missing key counts as 0.
-
-        Concurrent additions do not conflict. `increment` also returns the new value, and keeps the TTL.
-        Adding 0 keeps the TTL too. Only `add`
-        works with nodes of 0.2.0.
-
-        Raises:
-            TypeError: The key's value is not an integer.
-        """
-        if await _add_at_once(self.client, self.space, self.codec, key, amount):
-            return
-
-        async def added(tr: AsyncTransaction) -> None:
-            tr.add(key, amount)
-
-        await self.run(added)
+        """The same as `increment`, without returning the new value."""
+        await self.increment(key, amount)
 
     # --- times to live ------------------------------------------------------------------------------------------------
 
@@ -450,17 +435,16 @@ class AsyncDatabase:
             if transaction._has_open_steps:  # noqa: SLF001 - of this package
                 await transaction._await_steps()  # noqa: SLF001 - of this package
             must_have_begun(writes)
-            await tr.check_numbers()
             return result
 
         try:
             return await self.client.run(attempt, timeout_s=timeout_of(timeout))
-        except ConflictError as problem:
+        except (ConflictError, NotACounterError) as problem:
             self.name_conflict(problem)
             raise
 
-    def name_conflict(self, problem: ConflictError) -> None:
-        """Decode `ConflictError.key` from bytes to a key of this database, where that is possible."""
+    def name_conflict(self, problem: ConflictError | NotACounterError) -> None:
+        """Decode the error's ``key`` from bytes to a key of this database, where that is possible."""
         if isinstance(problem.key, bytes):
             with contextlib.suppress(ValueError):  # a lock, or a key outside of this subspace
                 problem.key = self.space.unpack(problem.key)

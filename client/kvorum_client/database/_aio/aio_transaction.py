@@ -2,45 +2,31 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
-from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
-from kvorum_client._base.inline import on_loop
-from kvorum_client._calls.batches import operation
 from kvorum_client._transactions.scoped_view import ScopedView
-from kvorum_client._transactions.transaction import takes_one_request
 from kvorum_client.database._aio.codecs import (
-    JsonCodec,
     as_codec,
     decode_pair,
     decode_value,
     decode_values,
     encode_pairs,
     encode_value,
-    is_number,
     must_count,
 )
 from kvorum_client.database._aio.given import bounds_to_clear, keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database._aio.pending import to_await, writes_if_awaited
-from kvorum_client.database._aio.swap import Swap, make_counter
-from kvorum_client.errors import InvalidRequestError
-from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT, as_counter
+from kvorum_client.database._aio.swap import Swap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from kvorum_client._api.client import KvorumClient
     from kvorum_client._transactions.scopes import Scope
     from kvorum_client._transactions.transaction import SnapshotReads
     from kvorum_client._transactions.transaction import Transaction as ClientTransaction
     from kvorum_client.database._aio.codecs import Codec
     from kvorum_client.database._aio.given import Bound, HasId, Pairs, Seconds
     from kvorum_client.subspace import Key, Subspace
-
-_Counted: TypeAlias = "dict[bytes, tuple[Codec, Key]]"
-"""Keys that something is added to, with their codecs and their names."""
 
 
 class AsyncReadTransaction:
@@ -82,30 +68,24 @@ class AsyncTransaction(AsyncReadTransaction):
     """
 
     def __init__(
-        self,
-        transaction: ClientTransaction,
-        space: Subspace,
-        codec: Codec,
-        counted: _Counted | None = None,
-        writes: list[Any] | None = None,
+        self, transaction: ClientTransaction, space: Subspace, codec: Codec, writes: list[Any] | None = None
     ) -> None:
         super().__init__(transaction, space, codec)
         self.client = transaction
         """The underlying byte-level transaction, for operations that this class lacks."""
-        self._counted = {} if counted is None else counted
         self._writes = [] if writes is None else writes
 
     def __truediv__(self, part: Key) -> AsyncTransaction:
         """Return a view of this transaction for the subspace of the keys that begin with ``part``."""
-        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted, self._writes)
+        return AsyncTransaction(self.client, self.space / part, self.codec, self._writes)
 
     def with_codec(self, codec: Codec | str) -> AsyncTransaction:
         """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
-        return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted, self._writes)
+        return AsyncTransaction(self.client, self.space, as_codec(codec), self._writes)
 
     def _within(self, scope: Scope) -> AsyncTransaction:
         """Return a view of this transaction that works in a scope, whichever thread uses it."""
-        return AsyncTransaction(ScopedView(self.client, scope), self.space, self.codec, self._counted, self._writes)
+        return AsyncTransaction(ScopedView(self.client, scope), self.space, self.codec, self._writes)
 
     @property
     def snapshot(self) -> AsyncReadTransaction:
@@ -224,51 +204,14 @@ class AsyncTransaction(AsyncReadTransaction):
         A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease. `get`
         returns the new value, but that read can conflict.
 
-        A transaction may have up to 30 increments. If one of them fails, the whole commit fails.
+        If an increment fails, the whole commit fails.
         """
         must_count(self.codec)
         self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """
-        Add ``amount`` to an integer value at the commit, and remove its TTL.
-
-        Concurrent additions do not conflict.
-        """
-        must_count(self.codec)
-        if type(amount) is int and not -COUNTER_LIMIT <= amount < 2 * COUNTER_LIMIT:
-            msg = f"the amount {amount} is too large for a counter, which has 64 bits"
-            raise InvalidRequestError(msg)
-        packed = self.space.pack(key)
-        is_written, value = self.client.written(packed)
-        if is_written:
-            _check_number(self.codec, key, value)
-        elif type(amount) is int and _counts_as_the_cluster(self.codec):
-            check = partial(_check_number, self.codec, key)
-            if self.client._add_to_counter(packed, amount, check):  # noqa: SLF001 - of this package
-                return
-        self.client.add(packed, amount)
-        if not is_written:
-            self._counted[packed] = self.codec, key
-
-    async def check_numbers(self) -> None:
-        """
-        Raise TypeError if `add` was used on a value that is not an integer, where the commit cannot check that.
-
-        `AsyncDatabase.run` calls this before the commit.
-        """
-        if not self._counted or self.client.closed:
-            return
-        added = {each.key for each in self.client._operations if each.type == "ADD"}  # noqa: SLF001 - of this package
-        counted = {key: each for key, each in self._counted.items() if key in added}  # the others were undone
-        self._counted.clear()
-
-        async def read() -> list[bytes | None]:
-            return await asyncio.gather(*map(self.client.stored, counted))
-
-        found = await on_loop(read())
-        for (codec, key), value in zip(counted.values(), found, strict=True):
-            _check_number(codec, key, value)
+        """The same as `increment`."""
+        self.increment(key, amount)
 
     def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
         """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
@@ -286,34 +229,3 @@ def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], e
             transaction.set(packed, encoded, **ends)
         else:
             transaction._set_plain(packed, encoded)  # noqa: SLF001 - of this package
-
-
-async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:
-    """Add to a counter without a transaction. After False nothing was added: a transaction adds, or says why not."""
-    must_count(codec)
-    fits = type(amount) is int and -COUNTER_LIMIT <= amount < COUNTER_LIMIT
-    if not (fits and _counts_as_the_cluster(codec) and takes_one_request(client._caller)):  # noqa: SLF001 - of this package
-        return False
-    step = operation("ADD_TO_COUNTER", space.pack(key), amount.to_bytes(COUNTER_BYTES, "little", signed=True), None)
-    if unmet := (await client._commit([step], None)).unmet:  # noqa: SLF001 - of this package
-        await make_counter(client, codec, space.pack(key))
-    return not unmet
-
-
-def _counts_as_the_cluster(codec: Any) -> bool:
-    """Whether it takes all the cluster's counters for numbers, as the built-in ones that count do."""
-    return str(getattr(codec.is_number, "__module__", "")).startswith("kvorum_client.")
-
-
-def _check_number(codec: Codec, key: Key, value: bytes | None) -> None:
-    if value is None or is_number(codec, value):
-        return
-    with contextlib.suppress(ValueError):
-        if type(number := codec.decode(value)) is int:
-            msg = f"{key!r} holds {number}, which is too large for a counter: nothing can be added to it"
-            if as_counter(number) not in {None, value}:
-                cure = "db.increment(key, 0)" if isinstance(codec, JsonCodec) else "tr.set(key, tr.get(key))"
-                msg = f"{key!r} holds {number}, but not as a counter: {cure} makes it one"
-            raise TypeError(msg)
-    msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
-    raise TypeError(msg)

@@ -8,6 +8,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from kvorum_client._base.counters import NotACounterError
 from kvorum_client._base.inline import next_of
 from kvorum_client._base.interrupts import is_interrupt, pass_on
 from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
@@ -215,12 +216,7 @@ class Database:
         return self._run(self.db.increment(key, amount, ttl=ttl))
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """
-        Atomically add ``amount`` to an integer value, and remove the key's TTL. A missing key counts as 0.
-
-        Concurrent additions do not conflict. `increment` also returns the new value, and keeps the TTL.
-        Adding 0 keeps the TTL too.
-        """
+        """The same as `increment`, without returning the new value."""
         self._run(self.db.add(key, amount))
 
     # --- times to live ------------------------------------------------------------------------------------------------
@@ -375,7 +371,6 @@ class Database:
             return attempts, AsyncTransaction(first, db.space, db.codec)
 
         async def finished() -> None:
-            await transaction.check_numbers()
             await transaction.client.finish()
             attempts.leave()
 
@@ -401,7 +396,7 @@ class Database:
                     return result
                 transaction = AsyncTransaction(attempts.begin(), db.space, db.codec)
         except BaseException as problem:
-            if isinstance(problem, ConflictError):
+            if isinstance(problem, ConflictError | NotACounterError):
                 db.name_conflict(problem)
             thread.run(left())
             raise

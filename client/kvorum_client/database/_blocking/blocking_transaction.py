@@ -188,16 +188,12 @@ class Transaction(ReadTransaction):
         A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease. `get`
         returns the new value, but that read can conflict.
 
-        A transaction may have up to 30 increments. If one of them fails, the whole commit fails.
+        If an increment fails, the whole commit fails.
         """
         self.transaction.increment(key, amount, ttl=ttl)
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """
-        Add ``amount`` to an integer value at the commit, and remove its TTL.
-
-        Concurrent additions do not conflict.
-        """
+        """The same as `increment`."""
         self.transaction.add(key, amount)
 
     def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:

@@ -10,11 +10,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.limits import INCREMENTS_MAX
 from kvorum.core.operations import INCREMENT_KINDS, UNMET, MutationKind
 from kvorum.statemachine.commits.counters import incremented
 from kvorum.statemachine.expiry.expiry import ENDLESS
-from kvorum_idl.values import as_counter
+from kvorum_idl.values import INCREMENTS_MAX, as_counter
 
 if TYPE_CHECKING:
     from collections.abc import Callable

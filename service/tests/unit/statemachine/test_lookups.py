@@ -10,7 +10,7 @@ from kvorum.core.cluster_version import DOWNTIME, encode_version
 from kvorum.core.codec import encode_operation, only_deletes, operation_flaw
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
-from kvorum.core.limits import INCREMENTS_MAX, KEY_TTL_MS_MAX, TTL_MS_MAX
+from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, Mutation, RevokeLease, bound
 from kvorum.core.operations import MutationKind as Kind
 from kvorum.statemachine.commits import counters
@@ -19,7 +19,7 @@ from kvorum.statemachine.expiry.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_E
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_client._base import counters as client_counters
 from kvorum_client.database._aio.codecs import JsonCodec
-from kvorum_idl.values import as_counter
+from kvorum_idl.values import INCREMENTS_MAX, as_counter
 from tests.support.transfers import imported, stream
 from tests.unit.statemachine.session_model import A, identified_entry
 
