@@ -94,7 +94,7 @@ def earlier(version: str, folder: Path) -> tuple[Path, str]:
         ("0.1.0", "plain", None),
         ("0.2.0", "reuse", "require"),
         ("0.5.0", "reuse", "require"),
-        ("0.11.0", "reuse", "require"),
+        ("0.12.0", "reuse", "require"),
     ],
 )
 def test_upgrade_from_an_earlier_release_costs_no_call(
@@ -116,7 +116,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
     assert tls_step(release.kubectl.get("statefulset", NAME)) == step
-    assert ("there is no way back" in notes) is (version != "0.11.0")  # which has today's cluster version
+    assert "there is no way back" in notes
     assert ("running without TLS" in notes) is (step is None)
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")
@@ -139,13 +139,13 @@ def follow(heading: str, release: Release, folder: Path, *flags: str) -> None:
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
     ("version", "pin", "cluster_version"),
-    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.11.0", "", 9)],
-    ids=["0.5.0", "0.11.0"],
+    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.12.0", "--set config.cluster.version_max=9", 9)],
+    ids=["0.5.0", "0.12.0"],
 )
 def test_upgrade_and_rollback_by_the_manual(
     release: Release, tmp_path: Path, version: str, pin: str, cluster_version: int
 ) -> None:
-    """Under writers of the earlier release, no call fails. The previous release needs no pin of the cluster version."""
+    """Under writers of the earlier release, no call fails. The pin keeps the way back open."""
     tree, image = earlier(version, tmp_path)
     old = Release(release.namespace, image)
     old.install({"closed": False}, chart=tree / "helm" / "kvorum")
@@ -170,10 +170,10 @@ def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(releas
     old.install({"tls.required": True}, replicas=1, wait=False)
     old.rolled_out()
     upgrade(release, "--reuse-values", "--wait")
-    release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", "until kvorum status | grep 'version 9'; do sleep 1; done")
+    release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", "until kvorum status | grep 'version 10'; do sleep 1; done")
     before = pod_ids(release)
 
-    with pytest.raises(CommandError, match="cluster version is 9, and the image knows up to 8"):
+    with pytest.raises(CommandError, match="cluster version is 10, and the image knows up to 8"):
         run(["helm", "--namespace", release.namespace, "rollback", NAME, "1"], timeout_s=300)
     with pytest.raises(CommandError, match="cannot open the data"):
         upgrade(old, "--reuse-values")

@@ -144,7 +144,7 @@ def of_chart(version: str, running: Running) -> Running:
     return running
 
 
-@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.5.0", True), ("0.6.0", False), ("0.11.0", False)])
+@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.12.0", True), ("0.13.0", False)])
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
     """The chart of 0.2.0 labels its objects as 0.1.0."""
     running = Running()

@@ -168,7 +168,7 @@ whether Helm would roll back. So this refuses only if that would cost the quorum
 WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
 {{- end -}}
 {{- $version := dig "metadata" "labels" "app.kubernetes.io/version" "" $live -}}
-{{- if and (regexMatch "^0\\.[1-5]\\.0$" $version) (not (dig "cluster" "version_max" "" ($root.Values.config | default dict))) }} WARNING: once all pods run the new release, an automatic rollback would start an image that cannot open the data. Pin config.cluster.version_max, or upgrade without automatic rollback (docs/operations/upgrade.md#roll-back).
+{{- if and (regexMatch "^0\\.[1-6]\\.0$" $version) (not (dig "cluster" "version_max" "" ($root.Values.config | default dict))) }} WARNING: once all pods run the new release, an automatic rollback would start an image that cannot open the data. Pin config.cluster.version_max, or upgrade without automatic rollback (docs/operations/upgrade.md#roll-back).
 {{- end -}}
 {{- end -}}
 

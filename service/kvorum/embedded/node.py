@@ -29,7 +29,7 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Database, Expiry, Mvcc, Settings
+from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
@@ -82,9 +82,9 @@ _OF_STORE: Final = tuple(
 """Variables that a user could expect to work without a server too."""
 
 
-def _from_environment() -> tuple[Expiry, Mvcc]:
+def _from_environment() -> tuple[Cluster, Expiry, Mvcc]:
     """What the environment may set here; its other variables may be meant for a server."""
-    heeded = ("KVORUM_EXPIRY__", "KVORUM_MVCC__ERASE_AFTER_SECONDS")
+    heeded = ("KVORUM_EXPIRY__", "KVORUM_MVCC__ERASE_AFTER_SECONDS", "KVORUM_CLUSTER__VERSION_MAX")
     variables = {name: text for name, text in os.environ.items() if name.startswith(heeded)}
     warnings: list[str] = []
     if ignored := sorted(name for name in os.environ if name.startswith(_OF_STORE) and name not in variables):
@@ -92,7 +92,7 @@ def _from_environment() -> tuple[Expiry, Mvcc]:
     sections = build_sections(read_environment(variables), warnings)
     for warning in warnings:
         _log.warning(warning)
-    return cast("Expiry", sections["expiry"]), cast("Mvcc", sections["mvcc"])
+    return cast("Cluster", sections["cluster"]), cast("Expiry", sections["expiry"]), cast("Mvcc", sections["mvcc"])
 
 
 class _Executor(ThreadPoolExecutor):
@@ -208,8 +208,9 @@ class EmbeddedNode:
 
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
-        expiry, mvcc = _from_environment()
+        cluster, expiry, mvcc = _from_environment()
         settings = Settings(
+            cluster=cluster,
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,

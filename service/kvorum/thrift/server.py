@@ -52,7 +52,7 @@ KEEPALIVE: Final = (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT",
 
 _EXPOSED: Final = (
     "this cluster has no login and listens beyond loopback: whoever reaches this node can read and change all data. "
-    "Start it with --listen localhost, or close the cluster (kvorum access close)"
+    "Close the cluster (kvorum access close), or let the node listen on localhost"
 )
 
 

@@ -17,12 +17,11 @@ def test_calls_made_of_old_requests_need_no_upgrade(make_cluster) -> None:
         assert db.ping()
         db.set_many({"a:1": b"x", "a:2": {1}, "a:3": 3, "b": 4}, ttl=timedelta(minutes=5))
         db.delete_many(["a:3"])
-        db.add("b")
         with db.watch(prefix="a:", initial=True) as changes:
             db.clear(prefix="a:2")
             assert [next(changes).value for _ in range(3)] == [b"x", {1}, None]
         key = db.set_versionstamped_key("log", "up")
-        assert db.run(lambda tr: tr.snapshot.items(begin="b")) == [("b", 5), (key, "up")]
+        assert db.run(lambda tr: tr.snapshot.items(begin="b")) == [("b", 4), (key, "up")]
         lock = db.lock("job")
         assert lock.acquire(blocking=False)
         assert db.lock("job").holder().token == lock.token

@@ -134,9 +134,10 @@ async def test_previous_release_opens_what_today_wrote(release, make_cluster) ->
 
 @pytest.mark.parametrize("release", as_programs([FIFTH, EARLIER[-1]]))
 def test_previous_release_opens_a_directory_of_today(release, tmp_path) -> None:
-    """`file:` has no setting for a pin, so it rises no further than it must."""
+    """`file:` heeds the pin of the cluster version."""
     url = f"file:{tmp_path}"
-    output(TODAY.code("import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')", url))
+    write = "import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')"
+    output(TODAY.code(write, url), KVORUM_CLUSTER__VERSION_MAX=str(release.cluster_version))
     read = "import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))"
     assert output(release.code(read, url)).strip() == "today"
 

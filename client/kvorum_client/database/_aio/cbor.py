@@ -46,6 +46,8 @@ cbor2.loads(cbor2.dumps([date.min, datetime(2000, 1, 1, tzinfo=UTC)]))  # it kee
 class CborCodec:
     """What JSON takes, and bytes, dates and times, UUID, Decimal, sets, and dicts with any of these as keys."""
 
+    reads_counters = True
+
     def encode(self, value: Any) -> bytes:
         """Encode; None is refused, because a missing key reads as None."""
         if (counter := as_counter(value)) is not None:
@@ -77,10 +79,6 @@ class CborCodec:
             cause = "more follows its end"
         msg = f"the value {value[:40]!r} is not CBOR ({cause}): was it written with other values=, or another client?"
         raise ValueError(msg)
-
-    def is_number(self, value: bytes) -> bool:
-        """Whether it is an integer."""
-        return is_counter(value)
 
 
 def _check(items: Any, depth: int) -> None:

@@ -89,6 +89,8 @@ class Codec(Protocol):
 class JsonCodec:
     """Strings, numbers, booleans, lists, and dicts whose keys are strings."""
 
+    reads_counters = True
+
     def encode(self, value: Any) -> bytes:
         """Encode; None is refused, because a missing key reads as None."""
         if type(value) is int and (counter := as_counter(value)) is not None:
@@ -132,10 +134,6 @@ class JsonCodec:
             )
             raise ValueError(msg) from None
 
-    def is_number(self, value: bytes) -> bool:
-        """Whether it is an integer."""
-        return is_counter(value)
-
 
 def check_dict_keys(value: Any) -> None:
     """Refuse the keys of which JSON would make strings, at any depth. The value must not contain itself."""
@@ -166,13 +164,11 @@ class StringCodec:
         """Decode; raises ValueError for what is not UTF-8."""
         return value.decode()
 
-    def is_number(self, value: bytes) -> bool:  # noqa: ARG002 - the answer is always the same
-        """Strings are none."""
-        return False
-
 
 class BytesCodec:
     """Bytes, as they are."""
+
+    reads_counters = True
 
     def encode(self, value: Any) -> bytes:
         """Take bytes alone."""
@@ -185,22 +181,13 @@ class BytesCodec:
         """Return it."""
         return value
 
-    def is_number(self, value: bytes) -> bool:
-        """Whether it has the length of a counter; adding would cut or pad any other."""
-        return len(value) == COUNTER_BYTES
-
 
 CODECS: Final[dict[str, Codec]] = {"json": JsonCodec(), "str": StringCodec(), "bytes": BytesCodec()}
 
 
-def is_number(codec: Codec, value: bytes) -> bool:
-    """Whether the cluster can add to a stored value, and the codec could read the sum."""
-    return hasattr(codec, "is_number") and bool(codec.is_number(value))
-
-
 def must_count(codec: Codec) -> None:
     """Refuse to count where the number could not be read."""
-    if not is_number(codec, bytes(COUNTER_BYTES)):
+    if not getattr(codec, "reads_counters", False):
         kind = (
             "strings here (values=str)" if isinstance(codec, StringCodec) else f"those of {type(codec).__name__} here"
         )

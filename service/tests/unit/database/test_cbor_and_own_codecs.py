@@ -82,15 +82,15 @@ def test_cbor_is_what_other_libraries_read():
 
 
 def test_cbor_counts_as_json_does(db):
-    """A value of eight bytes is no counter, and an integer that is too large is called that."""
+    """A value of eight bytes is no counter, nor is an integer beyond 64 bits."""
     db.set_many({"n": 5, "text": "1234567", "large": 2**70})
     db.add("n", -7)
     assert db.get("n") == db.with_codec("json").get("n") == -2
-    with pytest.raises(TypeError, match="no integer"):
+    with pytest.raises(TypeError, match="no counter"):
         db.add("text")
-    with pytest.raises(TypeError, match=f"'large' holds {2**70}, which is too large for a counter"):
+    with pytest.raises(TypeError, match="key 'large': .* no counter"):
         db.add("large")
-    with pytest.raises(kvorum.InvalidRequestError, match="too large for a counter"):
+    with pytest.raises(kvorum.InvalidRequestError, match="does not fit"):
         db.add("n", 2**70)
 
 

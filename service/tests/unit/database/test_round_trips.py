@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import math
 
 import pytest
 
 import kvorum
+from kvorum_client import CounterOverflowError
 from tests.unit.database.simulation import connect, simulated
 
 
@@ -68,12 +68,15 @@ async def test_first_reads_at_once_show_one_moment(site):
 
 
 @simulated
-async def test_add_is_one_request_and_means_the_same(site):
-    """It takes the time to live away, wraps around, and writes nothing if a key holds something else."""
+async def test_add_is_one_request_and_is_exact(site):
+    """It keeps the time to live, and writes nothing if a key holds something else or would overflow."""
     db, counter = await connect(site, "A")
-    await db.set_many({"n": 2**63 - 1, "text": "123456", "float": 1.5}, ttl=60)
+    looks_like_json = int.from_bytes(b"10000000", "little")
+    await db.set_many({"n": looks_like_json - 1, "full": 2**63 - 1, "text": "123456", "float": 1.5}, ttl=60)
     assert await counter.of(db.add("n")) == ["atomicCommit"]
-    assert (await db.get("n"), await db.ttl("n")) == (-(2**63), math.inf)
+    assert (await db.get("n"), await db.ttl("n") <= 60.5) == (looks_like_json, True)
+    with pytest.raises(CounterOverflowError):
+        await db.add("full")
 
     async def count(tr, keys):
         tr.set("beside", keys)
@@ -82,28 +85,28 @@ async def test_add_is_one_request_and_means_the_same(site):
 
     assert await counter.of(db.run(lambda tr: count(tr, ["a", "b", "a"]))) == ["atomicCommit"]
     for key in ("text", "float"):
-        with pytest.raises(TypeError, match=f"'{key}' holds"):
+        with pytest.raises(TypeError, match=f"key '{key}': .* no counter"):
             await db.run(lambda tr, key=key: count(tr, ["a", key]))
     assert await db.get_many(["a", "b", "text", "beside"]) == [4, 2, "123456", ["a", "b", "a"]]
 
 
 @simulated
-async def test_codec_decides_what_can_be_added_to(site):
-    """It may take more for a number than the cluster does, or less."""
+async def test_transaction_takes_any_number_of_additions(site):
+    """In one request, and the last ones follow the same rules as the first."""
+    db, counter = await connect(site, "A")
+    await db.set_many({"timed": 1, "full": 2**63 - 1}, ttl=60)
 
-    class Small:
-        encode = decode = staticmethod(bytes)
+    async def count(tr, last):
+        for number in range(100):
+            tr.add(number, number)
+        tr.increment("new", ttl=30)
+        tr.add(last)
 
-        def is_number(self, value):
-            return value[1:] == bytes(7)
-
-    db, _ = await connect(site, "A")
-    raw = db.with_codec("bytes")
-    await raw.set_many({"json": b"12345678", "large": (256).to_bytes(8, "little")})
-    await raw.add("json")
-    assert await raw.get("json") == b"22345678"
-    with pytest.raises(TypeError, match="no integer"):
-        await db.with_codec(Small()).add("large")
+    assert await counter.of(db.run(lambda tr: count(tr, "timed"))) == ["atomicCommit"]
+    with pytest.raises(CounterOverflowError):
+        await db.run(lambda tr: count(tr, "full"))
+    assert await db.get_many([*range(100), "timed", "new"]) == [*range(100), 2, 1]
+    assert [await db.ttl("timed"), await db.ttl("new")] == pytest.approx([60, 30], abs=1)
 
 
 @pytest.mark.slow

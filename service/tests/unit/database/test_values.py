@@ -32,9 +32,9 @@ def test_add_leaves_bytes_alone_that_are_no_counter(url, value):
     """Whether they were stored before or in the same transaction."""
     with kvorum.connect(f"{url}?values=bytes") as db:
         db.set("count", value)
-        with pytest.raises(TypeError, match="no integer"):
+        with pytest.raises(TypeError, match="no counter"):
             db.add("count")
-        with pytest.raises(TypeError, match="no integer"):
+        with pytest.raises(TypeError, match="no counter"):
             db.run(lambda tr: (tr.set("count", value), tr.add("count")))
         assert db.get("count") == value
         db.delete("count")
