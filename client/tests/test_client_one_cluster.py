@@ -76,6 +76,7 @@ async def test_lone_node_that_answers_first_gets_no_call(nodes, form, strategy):
 
 
 async def test_watch_waits_until_one_cluster_is_left(nodes, form):
+    """It reports no change of the stray node meanwhile."""
     lone, *others = nodes
     form(OTHER, lone)
     form(OURS, *others, delay_s=0.3)
@@ -92,6 +93,7 @@ async def test_watch_waits_until_one_cluster_is_left(nodes, form):
 
 
 async def test_two_whole_clusters_are_refused(nodes, form, make_node):
+    """Not only a node that runs alone counts as another cluster."""
     fourth = make_node()
     await fourth.start()
     form(OURS, *nodes[:2])
@@ -126,6 +128,7 @@ async def test_node_that_restarts_empty_under_a_program(nodes, form, lost, end):
 
 
 async def test_outage_of_the_cluster_does_not_hand_its_calls_to_the_lone_node(nodes, form):
+    """A node that ran beside the cluster is not its successor."""
     lone, *others = nodes
     form(OTHER, lone)
     form(OURS, *others)

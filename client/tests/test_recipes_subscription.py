@@ -89,6 +89,7 @@ def test_only_a_commit_that_no_transaction_can_hold_is_split(kvorum_db):
 
 
 def test_conflicts_split_no_commit(kvorum_db):
+    """Only size and time do."""
     db, conflicts = kvorum_db, [kvorum.ConflictError("others wrote")]
     follow(db, None)
     db.set_many({("item", line): line for line in range(4)})
@@ -106,6 +107,7 @@ def test_conflicts_split_no_commit(kvorum_db):
 
 
 def test_no_part_of_a_commit_with_a_large_clear_is_handled(kvorum_db):
+    """The new beginning stands for that whole commit."""
     db = kvorum_db
     db.set_many({("item", 1, number): 0 for number in range(1001)})
     db.set(("item", 1, 2000), "last")

@@ -642,7 +642,7 @@ class Caller:
         seen: Any = UNSEEN,
     ) -> Any:
         connection = await self._acquire(pool, kind, deadline)
-        while self.nodes.holds_calls and (kind is not CallKind.LOCAL or method.name == "watch"):
+        while self.nodes.holds_calls and _concerns_data(method, kind):
             await self.nodes.await_agreement(deadline)
             connection = await self._acquire(pool, kind, deadline)
         starts = self._starts.count
@@ -779,6 +779,10 @@ def _refusal_in(reply: Any, code: str, text: str, endpoint: str, kind: CallKind)
     problem = error_of(code, text, endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
     problem._contenders = getattr(reply, "contenders", None) or 0  # noqa: SLF001 - of this package
     return problem
+
+
+def _concerns_data(method: Method, kind: CallKind) -> bool:
+    return kind is not CallKind.LOCAL or method.name == "watch"
 
 
 def _final(

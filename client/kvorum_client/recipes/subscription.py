@@ -217,8 +217,7 @@ class AsyncSubscription:
         """Handle as many of the first commits as a transaction can hold, by size and time; returns how many changes."""
         ends = _ends_of_commits(positions) or [0]
         while True:
-            least = min(ends[0], int(self._fitting)) if self._splits else ends[0]
-            count = max((end for end in ends if end <= self._fitting), default=least)
+            count = self._count_that_fits(ends)
             try:
                 await self._handle(lock, handler, batch[:count], positions[count - 1] if count < len(batch) else last)
             except (TooLargeError, TransactionTooOldError, ConflictError) as problem:
@@ -229,6 +228,11 @@ class AsyncSubscription:
                 self._splits = count < ends[0]
                 self._fitting = min(self._fitting * GROWTH, self._batch)
                 return count
+
+    def _count_that_fits(self, ends: list[int]) -> int:
+        """Whole commits, and at least one, unless that one has proved too much."""
+        least = min(ends[0], int(self._fitting)) if self._splits else ends[0]
+        return max((end for end in ends if end <= self._fitting), default=least)
 
     async def _handle(self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: _Position) -> None:
         """Commit the handler's writes together with the position after them."""

@@ -71,7 +71,7 @@ class NodeConnection(HTTPConnection):
             self.sock = socket.create_connection((address, self.port), self.timeout)
         peer = _addresses[place] = self.sock.getpeername()[0]
         self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
-        if sys.platform == "linux" and self.may_use_socket and (self.is_loopback or peer == self.sock.getsockname()[0]):
+        if self.is_loopback or peer == self.sock.getsockname()[0]:
             self._use_socket(peer)
         if context is not None:
             self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
@@ -81,6 +81,8 @@ class NodeConnection(HTTPConnection):
         return None if self.files is None else self.files._refusal(problem)  # noqa: SLF001 - not promised to programs
 
     def _use_socket(self, peer: str) -> None:
+        if sys.platform != "linux" or not self.may_use_socket:
+            return
         local = _dial(local_socket(self.port, peer), self.timeout)
         if local is None and (other := _dial(local_socket(self.port, "127.0.0.1"), self.timeout)) is not None:
             other.close()  # that node does not listen at the address that has answered

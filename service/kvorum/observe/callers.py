@@ -95,21 +95,23 @@ class Callers:
             return Refusal(ErrorCode.PERMISSION_DENIED, f"{text}; ask a node where they are on")
         if "Origin" in request.headers or request.headers.get("Sec-Fetch-Site") in _OTHER_SITES:
             return Refusal(ErrorCode.PERMISSION_DENIED, "a web page may neither change anything here nor take the data")
-        token = _token(request)
-        if token is not None:
-            if self._owner(request) is not None:
-                return None
-            if not self._has_cluster():
-                text = "this node belongs to no cluster yet, so it knows no users; its /status says what it waits for"
-                return Refusal(ErrorCode.UNAVAILABLE, text)
-            text = "the token in the request belongs to no administrator of this cluster"
-            if request.path in _BACKUP_PATHS:
-                text += ", nor to a user with the right to back up (kvorum grant NAME backup)"
-            return Refusal(ErrorCode.PERMISSION_DENIED, text)
+        if _token(request) is not None:
+            return self._refusal_of_token(request)
         raw = request.get_extra_info("socket")
         if raw is None or raw.family != socket.AF_UNIX:
             return await self._refusal_by_address(request, stale=stale)
         return None if is_trusted(user_behind(raw), os.geteuid()) else _OTHER_USER
+
+    def _refusal_of_token(self, request: web.Request) -> Refusal | None:
+        if self._owner(request) is not None:
+            return None
+        if not self._has_cluster():
+            text = "this node belongs to no cluster yet, so it knows no users; its /status says what it waits for"
+            return Refusal(ErrorCode.UNAVAILABLE, text)
+        text = "the token in the request belongs to no administrator of this cluster"
+        if request.path in _BACKUP_PATHS:
+            text += ", nor to a user with the right to back up (kvorum grant NAME backup)"
+        return Refusal(ErrorCode.PERMISSION_DENIED, text)
 
     async def _refusal_by_address(self, request: web.Request, *, stale: bool) -> Refusal | None:
         why = self.not_local(request) if self._allowed == LOCAL else None

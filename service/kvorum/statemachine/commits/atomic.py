@@ -81,10 +81,7 @@ class NewestValues:
         current_key = family.current + key
         version = self._overlay.newest().get(current_key)
         if version is None:
-            row = self._view.get(current_key)
-            if row is None or (self._backlog.clock_ms and is_overdue(self._backlog, self._view.get, current_key, row)):
-                return None
-            return value_now(self._view, current_key, row if whole else emptied(row))
+            return self._stored(current_key, whole=whole)
         net = self._nets.get(version)
         if net is not None:
             return net[name, key]
@@ -93,6 +90,12 @@ class NewestValues:
             return None  # the key has expired
         plain = decode_operation(entry.record, HEADER_BYTES + TAG_BYTES)
         return plain.value if isinstance(plain, Mutation) and plain.kind == MutationKind.SET else None
+
+    def _stored(self, current_key: bytes, *, whole: bool) -> bytes | None:
+        row = self._view.get(current_key)
+        if row is None or (self._backlog.clock_ms and is_overdue(self._backlog, self._view.get, current_key, row)):
+            return None
+        return value_now(self._view, current_key, row if whole else emptied(row))
 
 
 class AtomicOperations:

@@ -130,12 +130,10 @@ class ConflictCheck:
                 written = yield from self._written(read, read_version)
             else:
                 written = self._keys_written(list(read.keys), read_version)
-        if written:
-            return _conflict(read_version, "was written")
-        return (yield from self._refuse_expired(commit)) if self._lifetimes.backlog.clock_ms else None
+        return _conflict(read_version, "was written") if written else None
 
-    def _refuse_expired(self, commit: AtomicCommit) -> Generator[None, None, Refusal | None]:
-        """While there is a backlog: refuse a commit that has seen a key which is overdue now."""
+    def refusal_in_backlog(self, commit: AtomicCommit) -> Generator[None, None, Refusal | None]:
+        """For a commit that has passed `refusal`: refuse it if it has seen a key which is overdue now."""
         if commit.read_version >= self._lifetimes.backlog.since:
             return None
         read = yield from self._read_set(commit)

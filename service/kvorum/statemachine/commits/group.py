@@ -370,6 +370,8 @@ class ApplyGroup:
         if operation.conflict_keys or operation.conflict_ranges:
             self.work += len(operation.conflict_keys) + RANGE_WORK * len(operation.conflict_ranges)
             refusal = yield from self._conflict_check().refusal(operation, entry.index, self.cluster_version)
+            if refusal is None and self._known_lifetimes.backlog.clock_ms:
+                refusal = yield from self._conflict_check().refusal_in_backlog(operation)
             if refusal is not None:
                 return refusal
         if sets is not None:

@@ -7,7 +7,7 @@ they find out goes back to the client, and its session keeps it for a retry (`re
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import INCREMENT_KINDS, UNMET, MutationKind
@@ -22,6 +22,8 @@ if TYPE_CHECKING:
     from kvorum.statemachine.commits.atomic import NewestValues
     from kvorum.statemachine.commits.clearing import CommitClears, Net
     from kvorum.statemachine.expiry.expiry import Binding
+
+_READING_VALUES: Final = (MutationKind.IF_EQUAL, *INCREMENT_KINDS)
 
 
 class Lookups:
@@ -56,7 +58,7 @@ class Lookups:
         """Add the effect of one operation to the commit; or give the outcome with which that ends, writing nothing."""
         kind, family, key, operand = mutation
         at = family, key
-        whole = kind == MutationKind.IF_EQUAL or kind in INCREMENT_KINDS
+        whole = kind in _READING_VALUES
         found = self._net[at] if at in self._net else self._values.get(family, key, clears, whole=whole)
         if kind == MutationKind.IF_ABSENT:
             return None if found is None else UNMET

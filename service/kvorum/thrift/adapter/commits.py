@@ -80,6 +80,11 @@ _KINDS: Final = {
     b"EXPIRE": MutationKind.EXPIRE,
     b"ADD_TO_COUNTER": MutationKind.ADD_TO_COUNTER,
 }
+_SINCE: Final = dict.fromkeys(LOOKUP_KINDS, RESULTS) | {
+    MutationKind.ADD_TO_COUNTER: ONE_REQUEST,
+    MutationKind.INCREMENT_QUIET: EXACT,
+}
+"""The cluster version that each of these kinds needs."""
 _WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
 _COUNTING: Final = (*INCREMENT_KINDS, MutationKind.ADD_TO_COUNTER)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
@@ -352,10 +357,8 @@ def _mutation(index: int, operation: Request, family: bytes, cluster_version: in
         text = f"operations[{index}]: unknown operation type; allowed: {b', '.join(_KINDS).decode()}"
         refuse(ErrorCode.INVALID_OPERATION, text)
     name = operation.type.decode()
-    if kind in LOOKUP_KINDS:
-        check_cluster_version(cluster_version, EXACT if kind == MutationKind.INCREMENT_QUIET else RESULTS, name)
-    elif kind == MutationKind.ADD_TO_COUNTER:
-        check_cluster_version(cluster_version, ONE_REQUEST, name)
+    if kind in _SINCE:
+        check_cluster_version(cluster_version, _SINCE[kind], name)
     if kind in _WITHOUT_VALUE:
         return Mutation(kind, family, key)
     if value is None:

@@ -50,6 +50,8 @@ async def move(tr, target):
 
 @simulated
 async def test_gathered_functions_take_turns_and_nest(site):
+    """No move is lost, and an inner function does not wait for its caller."""
+
     async def two(tr):
         await asyncio.gather(move(tr, "bo"), move(tr, "cy"))
 
@@ -61,6 +63,7 @@ async def test_gathered_functions_take_turns_and_nest(site):
 
 @simulated
 async def test_gathered_calls_that_read_first_have_one_winner(site):
+    """The second call sees what the first one has written."""
     async with site.connect("shop") as db:
         queue, app = kvorum.AsyncQueue(db, "mail"), kvorum.Tasks(db)
 
@@ -93,6 +96,8 @@ async def test_a_plain_write_does_not_divide_a_step(db):
 
 @simulated
 async def test_plain_reads_run_together(site):
+    """Also inside a joined function."""
+
     async def reads(tr):
         marks = []
         await tr.get("first")
@@ -106,6 +111,8 @@ async def test_plain_reads_run_together(site):
 
 @simulated
 async def test_functions_that_wait_for_each_other_raise(site):
+    """Otherwise they would hang."""
+
     async def body(tr):
         second_ran = asyncio.Event()
 
@@ -123,6 +130,7 @@ async def test_functions_that_wait_for_each_other_raise(site):
 
 @simulated
 async def test_a_long_line_of_functions_is_not_taken_for_stuck(site):
+    """Together they take longer than one wait may."""
     async with site.connect("slow") as db:
         naps = await db.run(lambda tr: asyncio.gather(*(join(tr, lambda _: asyncio.sleep(25, 1)) for _ in range(4))))
         assert naps == [1] * 4
@@ -132,6 +140,7 @@ async def test_a_long_line_of_functions_is_not_taken_for_stuck(site):
 
 
 async def test_all_writes_of_a_failed_function_are_undone(db):
+    """Clears, times to live, increments and jobs too."""
     queue, app = kvorum.AsyncQueue(db / "jobs", "mail"), kvorum.Tasks(db / "jobs")
 
     async def writes(tr):
@@ -162,6 +171,7 @@ async def test_all_writes_of_a_failed_function_are_undone(db):
 
 
 async def test_reads_of_a_failed_function_still_conflict(db):
+    """Its caller has acted on them, by catching the error."""
     seen = []
 
     async def look(tr):
@@ -179,6 +189,7 @@ async def test_reads_of_a_failed_function_still_conflict(db):
 
 
 async def test_a_sibling_neither_sees_nor_shares_the_fate_of_a_failed_function(db):
+    """The sibling runs while the function waits."""
     written, looked = asyncio.Event(), asyncio.Event()
 
     async def debit(tr):
@@ -197,6 +208,8 @@ async def test_a_sibling_neither_sees_nor_shares_the_fate_of_a_failed_function(d
 
 
 async def test_writes_through_the_callers_view_are_undone_too(db):
+    """The view was made before the function began."""
+
     async def body(tr):
         users = tr / "user"
         with pytest.raises(LookupError):
@@ -207,6 +220,8 @@ async def test_writes_through_the_callers_view_are_undone_too(db):
 
 
 async def test_a_failed_function_need_not_have_awaited_its_writes(db):
+    """They are undone, so the commit does not miss them."""
+
     def book(*seats):
         return lambda tr: asyncio.gather(*(tr.set_if_absent(int(seat), "Ana") for seat in seats))
 
@@ -220,6 +235,8 @@ async def test_a_failed_function_need_not_have_awaited_its_writes(db):
 
 
 async def test_a_plain_def_joins_an_async_transaction(db):
+    """It is undone like an async one."""
+
     @kvorum.transactional
     def note(tr, key):
         tr.set(key, 1)
@@ -275,6 +292,7 @@ async def test_a_function_that_returns_copies_nothing(db, monkeypatch):
 
 @pytest.mark.parametrize("fails", [False, True])
 async def test_a_task_shares_the_fate_of_the_function_that_it_outlives(db, fails):
+    """Its writes count only if the function has returned."""
     tasks, begun, go = [], asyncio.Event(), asyncio.Event()
 
     async def late(tr, key):
@@ -314,6 +332,7 @@ async def test_the_commit_waits_for_functions_that_are_under_way(db):
 
 @simulated
 async def test_half_a_function_is_never_committed(site):
+    """The function still hangs when the transaction's own code ends."""
     tasks = []
 
     async def hangs(tr):
@@ -334,6 +353,8 @@ async def test_half_a_function_is_never_committed(site):
 
 
 async def test_a_read_shows_the_writes_that_came_before_it(db):
+    """A write while the read is under way does not change its answer."""
+
     async def overwrite(tr):
         tr.set("count", 0)
 
@@ -366,6 +387,8 @@ def pay(tr):
 
 
 def test_threads_take_turns_and_nest(blocking):
+    """None of 16 payments is lost."""
+
     def pay_in_threads(tr):
         in_threads(lambda: call(tr, pay))
 
@@ -375,6 +398,7 @@ def test_threads_take_turns_and_nest(blocking):
 
 
 def test_threads_that_read_first_have_one_winner(blocking):
+    """For a key, a queue's job and a task's job."""
     queue, task = kvorum.Queue(blocking, "mail"), kvorum.Tasks(blocking).named("send")
 
     def body(tr):
@@ -386,6 +410,7 @@ def test_threads_that_read_first_have_one_winner(blocking):
 
 
 def test_a_failed_function_takes_its_threads_writes_along_and_no_others(blocking):
+    """A sibling thread keeps its writes."""
     written, looked = threading.Event(), threading.Event()
 
     def fails(tr):
@@ -411,6 +436,7 @@ def test_a_failed_function_takes_its_threads_writes_along_and_no_others(blocking
 
 @pytest.mark.parametrize("undone", [False, True])
 def test_a_handler_fails_its_job_in_a_joined_function(blocking, undone):
+    """If that function is undone, the job counts as done."""
     queue = kvorum.Queue(blocking, "mail")
 
     def handle(tr, job):
@@ -451,6 +477,8 @@ UNKNOWN = kvorum.OutcomeUnknownError("lost")
     ],
 )
 async def test_a_group_counts_as_the_errors_in_it(db, blocking, errors, raised):
+    """On both faces, however deep the groups are nested."""
+
     def once(runs):
         runs.append(1)
         if len(runs) == 1:
@@ -474,6 +502,8 @@ async def test_a_group_counts_as_the_errors_in_it(db, blocking, errors, raised):
 
 @pytest.mark.parametrize(("others", "raised"), [([], kvorum.TransactionTooOldError), ([KeyError()], ExceptionGroup)])
 async def test_the_last_attempt_loses_no_error_of_the_program(db, others, raised):
+    """A group with such an error is raised whole."""
+
     async def body(_):
         raise nested(TOO_OLD, *others)
 
