@@ -382,16 +382,23 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
             wait_for(lambda: {"archive", "backup_failure"} & node.status().keys() == {"archive"}, "good save", [node])
 
 
-def test_archiver_warns_of_a_forgotten_key_and_takes_two_signals_at_once_for_one(tmp_path) -> None:
-    """``timeout`` signals a command and its group. The last write is stored all the same."""
+def test_archiver_ends_if_its_key_was_forgotten(tmp_path) -> None:
+    """It writes nothing among encrypted backups."""
     (place := tmp_path / "place").mkdir()
-    (foreign := place / f"kvorum-20200101T000000Z-{'a' * 32}-1.snapshot.zst.age").touch()
+    (encrypted := place / f"kvorum-20200101T000000Z-{'a' * 32}-1.snapshot.zst.age").touch()
+    with serving(tmp_path / "nodes", size=1) as (cluster, _):
+        ended = kvorum("archive", f"{place}/", "--url", cluster.url)
+    assert (ended.returncode, "Add --encrypt-to" in ended.stderr, [*place.iterdir()]) == (1, True, [encrypted])
+
+
+def test_archiver_takes_two_signals_at_once_for_one(tmp_path) -> None:
+    """``timeout`` signals a command and its group. The last write is stored all the same."""
+    place = tmp_path / "place"
     with (
         serving(tmp_path / "nodes", size=1) as (cluster, db),
         archiver(tmp_path / "out", f"{place}/", "--url", cluster.url, "--every", "1h") as one,
     ):
-        wait_for(lambda: "bytes=" in one.text and "--encrypt-to is missing" in one.text, "backup and warning", [one])
-        foreign.unlink()  # beside it, a restore would be in doubt
+        wait_for(lambda: "bytes=" in one.text, "backup", [one])
         db.set("key", b"the last write")
         for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
             one.signal(number)

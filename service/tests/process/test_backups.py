@@ -168,7 +168,7 @@ def test_bucket_that_refuses_gives_one_line(weed, cluster, monkeypatch) -> None:
     unsaved = run([*QUIET, "snapshot", "save", f"s3://{BUCKET}/other/", "--url", cluster.url])
 
     assert obstore.get(weed.store, "taken").bytes() == b"precious"
-    for found, text in ((taken, "exists"), (empty, "no backup"), (unlisted, "Signature"), (unsaved, "keys")):
+    for found, text in ((taken, "exists"), (empty, "no backup"), (unlisted, "Signature"), (unsaved, "Signature")):
         assert (found.returncode > 0, found.stderr.count("\n"), SECRET in found.stderr) == (True, 1, False)
         assert text in found.stderr
 

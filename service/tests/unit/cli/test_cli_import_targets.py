@@ -80,3 +80,13 @@ def test_mixed_subspace_goes_back_byte_for_byte():
     rows = {("a",): codec_named("cbor").encode([1]), ("kvorum.tasks", "job"): b'{"id":1}', ("cache",): b"\x80\x05."}
     for source, target in (("cbor", "cbor"), ("json", "cbor"), ("json", "json")):
         assert values_in(export_of(rows, source), target) == [*rows.values()]
+
+
+@pytest.mark.slow
+def test_export_names_its_codec(tmp_path):
+    """So an import whose URL lacks the codec is refused."""
+    url, file = f"file:{tmp_path}/db", tmp_path / "export"
+    with kvorum.connect(f"{url}?values=cbor") as db:
+        db.set("motto", "fresh tea")
+        assert run("export", file, "--url", f"{url}?values=cbor").exit_code == 0
+        assert "import with values=cbor" in run("import", file, "--url", url).stderr
