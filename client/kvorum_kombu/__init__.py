@@ -68,7 +68,9 @@ def _teach() -> None:
     @functools.wraps(initialise)
     def with_our_transport(self: Any, hostname: Any = "localhost", *args: Any, **kwargs: Any) -> None:
         if isinstance(hostname, str) and not kwargs.get("transport") and (found := _TAKEN_FOR_A_HOST.match(hostname)):
-            hostname = f"kvorum+{found[1]}://{hostname[found.end() :]}"
+            rest = hostname[found.end() :]
+            is_bare_name = found[0].lower().endswith("file:") and re.match(r"[^/.~?]", rest)
+            hostname = f"kvorum+{found[1]}://{'./' if is_bare_name else ''}{rest}"
         initialise(self, hostname, *args, **kwargs)
         caller = sys._getframe(1).f_globals.get("__name__")  # noqa: SLF001 - documented
         if caller == "socketio.kombu_manager" and re.match(r"kvorums?[:+]", str(hostname)):

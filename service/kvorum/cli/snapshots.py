@@ -310,7 +310,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
                 settings.consensus.algorithm,
                 settings.database.engine,
                 keep_expired=keep_expired,
-                closed=settings.cluster.form_closed,
+                closed=settings.forms_closed,
                 name=backup.name,
                 tail=tail,
                 above=backup.highest_version(),
@@ -329,10 +329,8 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
 def _settings(config: Path | None, flags: Flags) -> Settings:
     from kvorum.config.load import load_settings
 
-    # That variable is an option of this command, and would count as a mistyped setting.
-    environment = {name: value for name, value in os.environ.items() if name != "KVORUM_CLOUD_CREDENTIALS"}
     try:
-        settings, warnings = load_settings(config_file=config, environment=environment, flags=flags)
+        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
     except StartupError as problem:
         fail(str(problem))
     for warning in warnings:

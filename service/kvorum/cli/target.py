@@ -15,6 +15,7 @@ from kvorum.cli._times import as_time
 from kvorum.cli._typed_words import refuse_empty_variable
 from kvorum.cli.declare import Shared, option
 from kvorum.cli.http_ports import http_endpoints
+from kvorum.cli.one_cluster import must_name_one_cluster
 from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
 from kvorum.config.text import clean_path
 from kvorum_client import KvorumClient, Tls, Token
@@ -108,6 +109,8 @@ class Target:
 
     def admin(self, timeout_s: float, https: list[str] | None = None) -> AdminClient:
         """A client of the nodes' HTTP ports, or of some of them."""
+        if not https:
+            must_name_one_cluster(read_endpoints(self.endpoints), self.tls)
         https = https or http_endpoints(self.endpoints, self.http_endpoints)
         return AdminClient(https, timeout_s, self.tls, self.token)
 

@@ -128,7 +128,7 @@ def test_range_of_a_prefix_holds_all_keys_that_begin_like_it(endpoints):
     assert keys("70") == ["70", "7000", "70ff", "70ffff61"]
     assert keys("70ff") == ["70ff", "70ffff61"]
     assert keys("ffff") == ["ffff", "ffff00"]
-    assert len(here("range", "-e", endpoints, "--hex", "--keys-only", "--family", "prefixes").stdout.split()) == 7
+    assert keys("ff") == ["ffff", "ffff00"]
     both = here("range", "-e", endpoints, "a", "--prefix", "b")
     assert both.exit_code == 2
     assert "leave BEGIN and END out" in both.stderr

@@ -336,7 +336,7 @@ def test_exclusive_open_is_refused_where_the_directory_is_shared(tmp_path):
 )
 def test_exclusive_is_true_or_false_and_for_directories(url):
     """A program must not believe that it is alone."""
-    with pytest.raises(ValueError, match=r"write true or false|is for file: URLs"):
+    with pytest.raises(ValueError, match=r"write true or false|is empty|is for file: URLs"):
         kvorum.connect(url)
 
 

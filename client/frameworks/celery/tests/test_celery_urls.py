@@ -61,7 +61,7 @@ def test_url_survives_clones_and_pickles(written, meant):
         ("file:./data", "file://./data?own=false"),
         ("file:/var/data", "file:///var/data?own=false"),
         ("file:///var/data", "file:///var/data?own=false"),
-        ("kvorum+file:data", "file://data?own=false"),
+        ("kvorum+file:data", "file://./data?own=false"),
         ("memory:", "memory://"),
         ("kvorum:host/app", "kvorum://host/app"),
         ("kvorums//host/app", "kvorums://host/app"),
