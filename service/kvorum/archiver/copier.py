@@ -95,7 +95,7 @@ class Copier:
         self._warned: object = None
         self._reported: dict[str, object] = {}
         self._plain_after = 0
-        """The last backup after which the prefix was seen to take plain files."""
+        """The last backup after which the prefix was seen to take this copier's pieces."""
 
     def round(self, *, flush: bool = False) -> None:
         """
@@ -165,19 +165,22 @@ class Copier:
         """Store this piece, or the one that could not be stored before."""
         self._unstored = sealed or self._unstored
         if self._unstored is not None and self.run is not None:
-            if not self._recipients and self._plain_after != (last_backup := self.run.last_backup):
-                refuse_if_encrypted(self._prefix)
+            if self._plain_after != (last_backup := self.run.last_backup):
+                self._must_take_pieces()
                 self._plain_after = last_backup
             self._unstored.store(self._prefix)
             self.run.stored = self._unstored.piece.last, self._unstored.piece.until_ms
             self._unstored, self._urgent, self._stored_at = None, False, monotonic()
 
+    def _must_take_pieces(self) -> None:
+        if not self._recipients:
+            refuse_if_encrypted(self._prefix)
+
     def _begin(self, cluster_id: str) -> None:
         """Go on at the archive's end; else after the newest backup; else from now on."""
         if isinstance(self._prefix, Directory):
             self._prefix.create()
-        if not self._recipients:
-            refuse_if_encrypted(self._prefix)
+        self._must_take_pieces()
         listing = Listing(self._prefix)
         timeline = listing.history(cluster_id).outline
         end = timeline.end

@@ -19,16 +19,15 @@ from kvorum.archiver.health import VARIABLE, Health
 from kvorum.archiver.keeper import Keeper
 from kvorum.archiver.nodes import Nodes
 from kvorum.archiver.process import run_until_stopped
-from kvorum.archiver.secret import RECIPIENTS, Secret
+from kvorum.archiver.secret import Secret
 from kvorum.archiver.supervisor import Supervisor
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination, PlainFileError
 from kvorum.backup.retention import Retention
-from kvorum.cli._typed_words import refuse_empty_variable
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import fail, usage_error
-from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, split_recipients
+from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, given_recipients, split_recipients
 from kvorum.cli.target import Target, cluster
 from kvorum.config.moment import read_duration
 
@@ -115,9 +114,7 @@ def archive(
         retention = Retention(keep, read_duration(keep_for, "--keep-for") if keep_for else None)
         oldest = min(BACKUP_EVERY, retention.age / BACKUPS_PER_AGE) if retention.age else BACKUP_EVERY
         oldest = read_duration(backup_every, "--backup-every") if backup_every else oldest
-        if not encrypt_to:
-            refuse_empty_variable(RECIPIENTS)
-        secret = Secret(credentials_directory, encrypt_to or [], split_recipients)
+        secret = Secret(credentials_directory, given_recipients(encrypt_to), split_recipients)
         to = Destination(
             prefix,
             encrypt_to=secret.recipients,

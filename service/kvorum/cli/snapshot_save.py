@@ -176,9 +176,7 @@ class SaveCommand:
         take_over: bool,
     ) -> None:
         self._output = output
-        recipients = split_recipients(encrypt_to)
-        if not recipients:
-            refuse_empty_variable(RECIPIENTS)
+        recipients = split_recipients(given_recipients(encrypt_to))
         try:
             self._retention = Retention(keep, None if keep_for is None else read_duration(keep_for, "--keep-for"))
             self._to = Destination(
@@ -205,8 +203,7 @@ class SaveCommand:
             except SnapshotFileError as problem:
                 if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
                     report_failure(target.admin(REPORT_TIMEOUT_S), problem)
-                    if not isinstance(problem, PlainFileError):
-                        self._make_room(nodes)
+                    self._make_room(nodes, problem)
                 raise
         manifest = saved.summary.manifest
         listing, doubt = self._listed(saved, None if stale else nodes)
@@ -248,8 +245,10 @@ class SaveCommand:
         with progress("saving") as advanced:
             return self._to.write(chunks, advanced)
 
-    def _make_room(self, nodes: Nodes) -> None:
+    def _make_room(self, nodes: Nodes, problem: SnapshotFileError) -> None:
         """Apply retention although the save has failed: a full store takes no backup until then."""
+        if isinstance(problem, PlainFileError):
+            return
         with suppress(AdminError, SnapshotFileError):
             if self._retention and self._to.folder is not None:
                 listing, answer = Listing(self._to.folder), nodes.entries(None)
@@ -321,6 +320,13 @@ def _is_passed(timeline: Timeline, saved: Saved) -> bool:
     """Whether the prefix has anything else at the backup's version or above. If not, a restore takes the backup."""
     index = saved.summary.manifest.index
     return bool(timeline.end and timeline.end.last >= index) or timeline.last > index
+
+
+def given_recipients(encrypt_to: list[str] | None) -> list[str]:
+    """The words of ``--encrypt-to`` or its variable. An empty variable ends the command: the backup would be plain."""
+    if not encrypt_to:
+        refuse_empty_variable(RECIPIENTS)
+    return encrypt_to or []
 
 
 def split_recipients(encrypt_to: list[str]) -> list[str]:

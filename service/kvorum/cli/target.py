@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, field, replace
 from inspect import Parameter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import typer
 
@@ -52,34 +52,27 @@ class Target:
         """A flag wins over every variable. A URL wins over the variables of certificates and tokens."""
         typed = {name for name in context.params if _source(context, name) == "COMMANDLINE"}
         options["is_timeout_given"] = "timeout" in typed
-        if "url" in typed and "endpoints" in typed:
-            usage_error("give --url or --endpoints, not both")
-        uses_variables = "url" in context.params and typed.isdisjoint({"url", *_INSTEAD_OF_URL})
-        if uses_variables:
-            refuse_empty_variable("KVORUM_URL")
-            if "endpoints" in options and url is None:
-                refuse_empty_variable("KVORUM_ENDPOINTS")
-        elif "url" not in typed:
-            url = None
-        has_endpoints = uses_variables and _source(context, "endpoints") == "ENVIRONMENT"
-        if "http_endpoints" not in typed and not has_endpoints and (url is not None or not uses_variables):
+        source = _chosen_source(context, typed)
+        if source != "variables" and "http_endpoints" not in typed:
             options["http_endpoints"] = None  # those of the environment belong to its endpoints
-        if url is None:
+        if url is None or source == "other flag":
             files = tls_of_environment()
             return cls(**options, tls=files if files.ca_file else None)
 
-        address = _address(url)
-        if "http_endpoints" in context.params and not address.endpoints:
-            _refuse_directory(context)
-        if not has_endpoints:
+        address = _address(context, url)
+        if source == "url":
             options["endpoints"] = ",".join(address.endpoints)
-        elif set(address.endpoints).isdisjoint(read_endpoints(options["endpoints"])):
-            usage_error("KVORUM_URL and KVORUM_ENDPOINTS name different nodes. Unset one, or give --url or --endpoints")
-        if "timeout" not in typed and address.timeout_s != TIMEOUT_S:
+        else:
+            _must_share_a_node(address, options["endpoints"])
+        return cls._with_url(address, context.find_root().params, options)
+
+    @classmethod
+    def _with_url(cls, address: Address, flags: dict[str, Any], options: dict[str, Any]) -> Target:
+        if not options["is_timeout_given"] and address.timeout_s != TIMEOUT_S:
             options.update(timeout=address.timeout_s, is_timeout_given=True)
         if address.token_file:
             options["token"] = Token(file=address.token_file)
-        options["tls"] = _tls(address, context.find_root().params)
+        options["tls"] = _tls(address, flags)
         address = replace(address, tls=options["tls"], timeout_s=options.get("timeout", TIMEOUT_S))
         return cls(**options, address=address)
 
@@ -123,19 +116,39 @@ def _source(context: typer.Context, name: str) -> str:
     return getattr(context.get_parameter_source(name), "name", "")
 
 
-def _address(url: str) -> Address:
+def _chosen_source(context: typer.Context, typed: set[str]) -> Literal["url", "other flag", "variables"]:
+    """What names the nodes: a URL alone, another flag, or the variables of endpoints with their default."""
+    if {"url", "endpoints"} <= typed:
+        usage_error("give --url or --endpoints, not both")
+    if "url" in typed:
+        return "url"
+    if "url" not in context.params or typed & _INSTEAD_OF_URL:
+        return "other flag"
+    refuse_empty_variable("KVORUM_URL")
+    if context.params["url"] is not None:
+        return "variables" if _source(context, "endpoints") == "ENVIRONMENT" else "url"
+    if "endpoints" in context.params:
+        refuse_empty_variable("KVORUM_ENDPOINTS")
+    return "variables"
+
+
+def _address(context: typer.Context, url: str) -> Address:
     """Celery's settings name a directory with a prefix."""
     from kvorum_client.database._aio.url import parse
 
     try:
-        return parse(url.removeprefix("kvorum+"))
+        address = parse(url.removeprefix("kvorum+"))
     except ValueError as problem:
         usage_error(str(problem))
+    if "http_endpoints" in context.params and not address.endpoints:
+        instead = "its directory node_0 with --from-directory" if "from_directory" in context.params else "--endpoints"
+        usage_error(f"this command asks a cluster, and the URL names a database without a server; give {instead}")
+    return address
 
 
-def _refuse_directory(context: typer.Context) -> NoReturn:
-    instead = "its directory node_0 with --from-directory" if "from_directory" in context.params else "--endpoints"
-    usage_error(f"this command asks a cluster, and the URL names a database without a server; give {instead}")
+def _must_share_a_node(address: Address, endpoints: str) -> None:
+    if set(address.endpoints).isdisjoint(read_endpoints(endpoints)):
+        usage_error("KVORUM_URL and KVORUM_ENDPOINTS name different nodes. Unset one, or give --url or --endpoints")
 
 
 def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:

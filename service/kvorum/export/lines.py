@@ -170,6 +170,9 @@ class Reader:
         if "kvorum_end" in fields:
             self._is_open = False
             return None
+        return self._checked_row(fields)
+
+    def _checked_row(self, fields: dict[str, Any]) -> Row:
         # An export's `value` stands for the bytes that were stored. In other lines it is the program's value.
         row = _row(fields, _JSON if self._is_open or self._values == "bytes" else self._codec)
         if "deleted" not in fields and "key" in fields and _OWN_KEYS not in row.key:

@@ -6,6 +6,7 @@ import json
 from datetime import UTC, datetime
 
 import pytest
+from pyrage import x25519
 
 import kvorum
 from tests.releases.old_archives import archiving, exported
@@ -71,8 +72,10 @@ def test_prefix_alone_restores_the_end_of_the_restored_cluster(release, prefix, 
 def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_path) -> None:
     """It ran with --keep-for, so a save with --keep 1 deletes none of its moments."""
     before, then = set((tmp_path / "data/backups").rglob("*")), release.expected("archive")["moments"]["restored"]
+    key = x25519.Identity.from_str(release.expected("archive")["identity"].strip())
+    flags = ("--from-directory", str(tmp_path / "data/node_0"), "--keep", "1", "--encrypt-to", str(key.to_public()))
 
-    command("snapshot", "save", prefix, "--from-directory", str(tmp_path / "data/node_0"), "--keep", "1")
+    command("snapshot", "save", prefix, *flags)
 
     assert before < set((tmp_path / "data/backups").rglob("*"))
     assert shop_in(prefix, "--at-version", str(then["version"])) == then["keys"]

@@ -6,6 +6,7 @@ import json
 import shutil
 
 import pytest
+from pyrage import x25519
 
 from tests.releases.old_data import command, has_its_users, is_whole, standalone
 from tests.releases.released import EARLIER, FIXTURES
@@ -67,7 +68,9 @@ def test_retention_counts_the_backups_from_before_the_upgrade(release, backups, 
     release.extract("cluster", tmp_path)
     _, newer = sorted(backups.iterdir())
     (directory,) = tmp_path.glob("data/**/node_0")
+    key = x25519.Identity.from_str(release.expected("cluster")["identity"].strip())
+    flags = ("--from-directory", str(directory), "--keep", "2", "--encrypt-to", str(key.to_public()))
 
-    saved = answer("snapshot", "save", f"{backups}/", "--from-directory", str(directory), "--keep", "2")
+    saved = answer("snapshot", "save", f"{backups}/", *flags)
 
     assert {str(file) for file in backups.iterdir()} == {str(newer), saved["file"]}

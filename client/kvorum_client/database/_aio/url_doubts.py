@@ -39,10 +39,7 @@ def refusal(url: str, parts: SplitResult, directory: str | None) -> str | None:
     """Why a URL is refused, if it is. ``parts`` are as they were written."""
     if directory is None:
         cause, advice = _cause(url, parts.path, _IN_SUBSPACE), ONE_URL
-        names = [unquote(part) for part in parts.path.split("/") if part]
-        path = "/".join(quote(name, safe="") if name.strip(".") else name.replace(".", "%2E") for name in names)
-        hosts = parts.netloc.replace("%5B", "[").replace("%5D", "]")
-        place = f"{parts.scheme}://{hosts}/{path}" if hosts else f"{parts.scheme}:"
+        place = _escaped(parts)
     else:
         cause = _cause(url, parts.netloc + parts.path, _IN_DIRECTORY) or _other_directory(url, parts, directory)
         advice = ONE_URL if is_list(url) else "Write file:///var/lib/shop or file:./app-data, or use Path.as_uri()"
@@ -52,6 +49,14 @@ def refusal(url: str, parts: SplitResult, directory: str | None) -> str | None:
     exact = f"{place}?{parts.query.strip()}" if parts.query else place
     way_back = "" if MASK in url else f". If you have stored data with this URL, open it as {exact}"
     return f"the URL has {cause}. {advice}{way_back}"
+
+
+def _escaped(parts: SplitResult) -> str:
+    """A cluster's URL without its options, in which every sign of the path belongs to a name."""
+    names = [unquote(part) for part in parts.path.split("/") if part]
+    path = "/".join(quote(name, safe="") if name.strip(".") else name.replace(".", "%2E") for name in names)
+    hosts = parts.netloc.replace("%5B", "[").replace("%5D", "]")
+    return f"{parts.scheme}://{hosts}/{path}" if hosts else f"{parts.scheme}:"
 
 
 def _cause(url: str, path: str, patterns: dict[str, str]) -> str | None:
