@@ -105,8 +105,9 @@ class JsonCodec:
             raise TypeError(msg) from None
         except TypeError as error:
             pass_on(error)
+            problem = str(error).replace("keys must be str, int, float, bool or None", "use strings as keys")
             msg = (
-                f"{error}: convert it first, as by str(...), list(...) or .hex(). "
+                f"{problem}: convert it first, as by str(...), list(...) or .hex(). "
                 "values=cbor has more types, but cannot read the values that are already stored as JSON"
             )
             raise TypeError(msg) from None

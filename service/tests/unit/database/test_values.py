@@ -52,6 +52,13 @@ def test_dict_keys_that_are_no_strings_are_refused(key, around):
     assert JSON.decode(JSON.encode({"42": 1, "null": 2})) == {"42": 1, "null": 2}
 
 
+@pytest.mark.parametrize("key", [(1, 2), b"a"])
+def test_the_refusal_of_other_dict_keys_asks_for_strings_too(key):
+    """It does not offer numbers, which would be refused next."""
+    with pytest.raises(TypeError, match=f"^use strings as keys, not {type(key).__name__}: "):
+        JSON.encode({key: 1})
+
+
 def test_no_write_stores_a_dict_whose_keys_would_change(url):
     """On both faces, in transactions, in queues, and in the arguments of tasks."""
 
