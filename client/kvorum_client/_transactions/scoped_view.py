@@ -1,4 +1,4 @@
-"""A transaction as a blocking joined function gets it, so that the threads which it starts work in its scope."""
+"""A transaction as a joined function gets it, so that the threads and tasks which it is given to work in its scope."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class ScopedView(Transaction):
 
     __slots__ = ("_given", "_whole")
 
-    def __init__(self, transaction: Transaction, scope: Scope) -> None:
+    def __init__(self, transaction: Transaction, scope: Scope | None) -> None:
         self.__dict__ = transaction.__dict__
         self._given = scope
         self._whole: Transaction = transaction._whole if isinstance(transaction, ScopedView) else transaction  # noqa: SLF001 - another view

@@ -9,8 +9,8 @@ the moment when it gets its turn:
 - Code of a lower scope, such as a sibling task, uses a log without the writes of the scopes above. So it reads nothing
   that may be undone. Its own writes move into the transaction's log when the scope above ends.
 
-Code belongs to the scope of its context, which tasks inherit. Threads inherit none, so a view of the transaction can
-name a scope too: the ``given`` one.
+Code belongs to the scope of its context, which tasks inherit. Threads and older tasks inherit none, so a view of the
+transaction can name a scope too: the ``given`` one.
 """
 
 from __future__ import annotations

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
 from kvorum_client.database._aio.aio import AsyncDatabase
 from kvorum_client.database._aio.aio_transaction import AsyncTransaction
-from kvorum_client.database._aio.pending import Step
+from kvorum_client.database._aio.pending import joined_step
 from kvorum_client.database._blocking.blocking import Database
 from kvorum_client.database._blocking.blocking_transaction import Transaction
 
@@ -79,7 +79,7 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
         places: list[tuple[int | str, Any]] = [*enumerate(arguments), *options.items()]
         for place, argument in places:
             if isinstance(argument, AsyncTransaction):
-                return _join_async(argument, function, arguments, options)
+                return _join_async(argument, functools.partial(_call_with, function, place, arguments, options))
             if isinstance(argument, Transaction):
                 return argument._step(functools.partial(_call_with, function, place, arguments, options))  # noqa: SLF001 - of this package
             if isinstance(argument, Database | AsyncDatabase):
@@ -111,10 +111,9 @@ def _call_with(
     return function(*arguments[:place], stand_in, *arguments[place + 1 :], **options)
 
 
-def _join_async(
-    tr: AsyncTransaction, function: Callable[..., Any], arguments: tuple[Any, ...], options: dict[str, Any]
-) -> Any:
+def _join_async(tr: AsyncTransaction, function: Callable[[AsyncTransaction], Any]) -> Any:
     """A plain ``def`` that only writes is done at once. Any other function returns a coroutine, which takes a turn."""
+    own = tr._within(tr.client._given)  # noqa: SLF001 - of this package
     with tr.client._scopes.savepoint(tr.client._given):  # noqa: SLF001 - of this package
-        result = function(*arguments, **options)
-    return Step(tr.client, result) if isinstance(result, Coroutine) else result
+        result = function(own)
+    return joined_step(own, result) if isinstance(result, Coroutine) else result

@@ -83,7 +83,7 @@ class AsyncTransaction(AsyncReadTransaction):
         """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return AsyncTransaction(self.client, self.space, as_codec(codec), self._writes)
 
-    def _within(self, scope: Scope) -> AsyncTransaction:
+    def _within(self, scope: Scope | None) -> AsyncTransaction:
         """Return a view of this transaction that works in a scope, whichever thread uses it."""
         return AsyncTransaction(ScopedView(self.client, scope), self.space, self.codec, self._writes)
 

@@ -74,18 +74,21 @@ class Step(Pending[T]):
 
     It wraps the work only when it starts. So a step that is cancelled before that closes the work, and Python does not
     warn of a forgotten ``await``.
+
+    With ``owns_view``, the transaction is a view that was made for this work. It names the step's scope from its start.
     """
 
-    __slots__ = ("_transaction",)
+    __slots__ = ("_owns_view", "_transaction")
 
-    def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T]) -> None:
+    def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool = False) -> None:
         self._work = work
+        self._owns_view = owns_view
         self._transaction: Transaction | None = transaction
         """None once it has started."""
 
     def _started(self) -> Coroutine[Any, Any, T]:
         if self._transaction is not None:
-            self._work, self._transaction = _in_turn(self._transaction, self._work), None
+            self._work, self._transaction = _in_turn(self._transaction, self._work, owns_view=self._owns_view), None
         return self._work
 
     def __await__(self) -> Generator[Any, Any, T]:
@@ -99,8 +102,10 @@ class Step(Pending[T]):
         return getattr(self._work, name)  # libraries ask a task's coroutine for its name and its frame
 
 
-async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T]) -> T:
+async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
     with contextlib.closing(work), transaction._turn() as turn:  # noqa: SLF001 - of this package
+        if owns_view:
+            transaction._given = turn.scope  # noqa: SLF001 - of this package
         if turn.must_wait:
             await on_loop(turn.wait())
         return await work
@@ -108,23 +113,36 @@ async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T]) -> T:
 
 def noted_step(tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:
     """Make a write a `Step` of an `AsyncTransaction`, and note it there for `must_have_begun`."""
-    tr._writes.append((write, tr.client._scopes.of_context()))  # noqa: SLF001 - of this package
+    _note(tr, write, _forgotten_write)
     return Step(tr.client, write)
 
 
+def joined_step(own: Any, work: Coroutine[Any, Any, T]) -> Step[T]:
+    """The same for the call of a joined function, which has got the `AsyncTransaction` ``own`` for itself."""
+    if inspect.iscoroutine(work):  # else it is a call of kvorum that a plain ``def`` has returned
+        _note(own, work, "a joined function was not awaited: write `await {}(...)`".format)
+    return Step(own.client, work, owns_view=True)
+
+
+def _note(tr: Any, work: Coroutine[Any, Any, Any], complaint: Callable[[str], str]) -> None:
+    tr._writes.append((work, tr.client._scopes.of_context(), complaint))  # noqa: SLF001 - of this package
+
+
+def _forgotten_write(name: str) -> str:
+    call = name if "." in name else f"tr.{name}"
+    return f"a write that reads its key first was not awaited: write `await {call}(...)`"
+
+
 def must_have_begun(writes: list[Any]) -> None:
-    """Refuse to commit without a write that nobody has awaited, unless its joined function was undone."""
+    """Refuse to commit without a step that nobody has awaited, unless the function that made it was undone."""
     forgotten = []
-    for write, scope in writes:
+    for write, scope, complaint in writes:
         if inspect.getcoroutinestate(write) == inspect.CORO_CREATED:
             write.close()
             if scope is None or scope.nearest().state != "undone":
-                forgotten.append(write)
+                forgotten.append(complaint(write.__name__))
     if forgotten:
-        name = forgotten[0].__name__
-        call = name if "." in name else f"tr.{name}"
-        msg = f"a write that reads its key first was not awaited: write `await {call}(...)`"
-        raise TypeError(msg)
+        raise TypeError(forgotten[0])
 
 
 def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:

@@ -454,6 +454,70 @@ def test_a_handler_fails_its_job_in_a_joined_function(blocking, undone):
     assert (queue.stats().done, queue.stats().dead) == (undone, not undone)
 
 
+# --- helpers that an async function has not started ---
+
+
+async def test_an_executors_thread_belongs_to_the_async_function_whose_tr_it_uses(db):
+    """The thread reads the function's writes, and its own writes are undone with them."""
+    loop = asyncio.get_running_loop()
+
+    def helper(tr):
+        tr.set("copy", asyncio.run_coroutine_threadsafe(tr.get("own", 0), loop).result())
+
+    async def lend(tr):
+        tr.increment("own")
+        await loop.run_in_executor(None, helper, tr)
+
+    async def body(tr):
+        await join(tr, lend)
+        with contextlib.suppress(LookupError):
+            await fails_after(tr / "undone", lend)
+
+    await db.run(body)
+    assert await everything(db) == {"own": 1, "copy": 1}
+
+
+@pytest.mark.parametrize(("outer", "left"), [(join, {"ana": 40, "bo": 10}), (fails_after, {})])
+@simulated
+async def test_an_older_task_belongs_to_the_function_whose_tr_it_uses(site, outer, left):
+    """A pool's worker joins inside the function that waits for it, instead of waiting for that function's end."""
+    requests = asyncio.Queue()
+
+    async def work():
+        await move(await requests.get(), "bo")
+
+    worker = asyncio.create_task(work())
+
+    async def delegate(tr):
+        tr.set("ana", 50)
+        requests.put_nowait(tr)
+        await worker
+
+    async def body(tr):
+        with contextlib.suppress(LookupError):
+            await outer(tr, delegate)
+
+    async with site.connect("bank") as db:
+        await db.run(body)
+        assert await everything(db) == left
+
+
+@pytest.mark.parametrize("forget", [lambda call: call, asyncio.ensure_future], ids=["call", "task"])
+async def test_nothing_is_committed_without_a_joined_function_that_was_not_awaited(db, forget):
+    """The error names the function."""
+    left = []
+
+    async def body(tr):
+        tr.set("moved", True)
+        left.append(forget(move(tr, "bo")))
+
+    await db.set("ana", 100)
+    with pytest.raises(TypeError, match=r"a joined function was not awaited: write `await move\(\.\.\.\)`"):
+        await db.run(body)
+    await asyncio.gather(*left, return_exceptions=True)
+    assert await everything(db) == {"ana": 100}
+
+
 # --- groups of errors ---
 
 
