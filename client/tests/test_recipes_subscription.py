@@ -233,7 +233,7 @@ async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeyp
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("limit", ["increments", "bytes"])
+@pytest.mark.parametrize("limit", ["operations", "bytes"])
 def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
     """Each part commits its own position, also in the middle of one commit's changes."""
     db = kvorum_db
@@ -243,7 +243,8 @@ def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
             return
         if change.value in broken and db.count("copy"):
             raise ZeroDivisionError
-        tr.increment("sum", change.value) if limit == "increments" else tr.add("sum", change.value)
+        tr.increment("sum", change.value)
+        tr.delete_many(range(300 if limit == "operations" else 0))
         tr.set(("copy", change.value), "x" * 250_000 if limit == "bytes" else "")
         if change.value == 99:
             subscription.stop()
@@ -262,7 +263,7 @@ def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
 def test_one_change_beyond_a_limit_ends_the_run(kvorum_db):
     """Nothing could make it fit."""
     with pytest.raises(kvorum.TooLargeError):
-        kvorum.Subscription(kvorum_db, "log", "item").run(lambda tr, change: [tr.increment(n) for n in range(31)])
+        kvorum.Subscription(kvorum_db, "log", "item").run(lambda tr, change: tr.delete_many(range(10_001)))
 
 
 async def test_a_cancellation_inside_of_the_handler_is_an_error(kvorum_async_db):

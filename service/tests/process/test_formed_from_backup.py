@@ -140,7 +140,8 @@ async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None
 async def test_drill_saves_nothing_into_the_prefix_of_the_original(saved, make_cluster, tmp_path) -> None:
     """Whichever node is asked. If it is told to, and the original saves again, status and metric say so."""
     prefix = shutil.copytree(saved.prefix, tmp_path / "backups")
-    before, save = sorted(prefix.iterdir()), ("snapshot", "save", f"{prefix}/")
+    recipient = str(x25519.Identity.generate().to_public())
+    before, save = sorted(prefix.iterdir()), ("snapshot", "save", f"{prefix}/", "--encrypt-to", recipient)
     cluster = make_cluster(2, restoring(f"{prefix}/", saved.key))
     cluster.start()
     await cluster.is_one(saved.wanted)

@@ -23,6 +23,18 @@ TAKEN = {
 }
 """Facts of 0.1.0 that contradict those of 0.2.0, which count. docs/operations/upgrade-notes.md lists them for users."""
 
+CHANGED = {
+    "python kvorum_client.database.AsyncDatabase.clear",
+    "python kvorum_client.database.AsyncTransaction.__init__",
+    "python kvorum_client.database.AsyncTransaction.check_numbers",
+    "python kvorum_client.database.AsyncTransaction.clear",
+    "python kvorum_client.database.Database.clear",
+    "python kvorum_client.database.Transaction.clear",
+    "setting deployment.listen",
+    "setting tls.peers",
+}
+"""What this release has changed on purpose. The changelog has an upgrade step for each one that the manual shows."""
+
 
 async def test_surface_of_every_release_is_kept(tmp_path) -> None:
     """Python names and signatures, flags, exit codes, JSON output, routes, settings, chart values, metrics, the IDL."""
@@ -34,11 +46,12 @@ async def test_surface_of_every_release_is_kept(tmp_path) -> None:
 
     broken = [(release, name, fact) for release, name, fact in facts if not keeps(fact, today.get(name))]
     taken = {(FIRST.name, name) for name in TAKEN}
+    taken |= {(of, name) for of, name, _ in broken if name in CHANGED and of != TODAY.name}
     lost = [
         f"{name}: {fact!r} in {of}, now {today.get(name)!r}" for of, name, fact in broken if (of, name) not in taken
     ]
     assert not lost, "\n".join(lost)
-    assert len(broken) == len(taken)
+    assert {name for _, name, _ in broken} == TAKEN | CHANGED
     kinds = {"python", "command", "flag", "exit", "json", "route", "setting", "chart", "metric", "idl"}
     assert {name.split()[0] for _, name, _ in facts} == kinds
 

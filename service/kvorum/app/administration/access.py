@@ -137,10 +137,7 @@ class AccessAdministration:
         outcome = await self.change(lambda known: Changed({}, known.closed, {}), timeout_s, (name, renew))
         return outcome if isinstance(outcome, Refusal) else None
 
-    async def change(
-        self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, Callable[[bytes], bytes]]
-    ) -> dict[str, Any] | Refusal:
-        """Write what ``make`` makes of the accounts, unless it raises a ValueError, and other records."""
+    async def _wait_for_rise(self, timeout_s: float) -> Refusal | None:
         for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
             if self._executor.cluster_version >= ACCESS_CONTROL:
                 break
@@ -152,6 +149,14 @@ class AccessAdministration:
                 "once all members run a release that knows it: kvorum status says who holds it back"
             )
             return Refusal(ErrorCode.UNAVAILABLE, text)
+        return None
+
+    async def change(
+        self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, Callable[[bytes], bytes]]
+    ) -> dict[str, Any] | Refusal:
+        """Write what ``make`` makes of the accounts, unless it raises a ValueError, and other records."""
+        if too_early := await self._wait_for_rise(timeout_s):
+            return too_early
         refusal = Refusal(ErrorCode.CONFLICT, "others change rights all the time; try again")
         for _ in range(ATTEMPTS):
             version = self._executor.access.version

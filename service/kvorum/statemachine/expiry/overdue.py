@@ -11,11 +11,10 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
 from kvorum.statemachine.expiry.expiry import (
-    AT_DEADLINE,
     DEADLINE_KEY_AT,
     DEADLINE_PREFIX,
+    EXPIRES_PREFIX,
     SLICE_ROWS,
-    binding_of,
 )
 from kvorum.statemachine.rows.layout import (
     CURRENT,
@@ -47,17 +46,19 @@ FORGOTTEN: Final = Refusal(
 _MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
 
 
-def _deadline_of(get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> int | None:
-    binding = binding_of(get, key[1:], pack_u64(written))
-    return binding.number if binding is not None and binding.kind == AT_DEADLINE else None
+def _is_due(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> bool:
+    """Whether the store has a deadline within the backlog for this write."""
+    deadline = get(EXPIRES_PREFIX + key[1:])
+    if deadline is None or int.from_bytes(deadline, "big") > backlog.clock_ms:
+        return False
+    return get(DEADLINE_PREFIX + deadline + key[1:]) == pack_u64(written)
 
 
 def is_overdue(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, row: bytes | None) -> bool:
     """Whether a backlog holds a key, given as it lies in `current`, with its row there."""
     if row is None or row[0] == FLAG_TOMBSTONE or (written := row_version(row)) >= backlog.since:
         return False
-    deadline = _deadline_of(get, key, written)
-    return deadline is not None and deadline <= backlog.clock_ms
+    return _is_due(backlog, get, key, written)
 
 
 class Hidden:
@@ -107,10 +108,13 @@ class Hidden:
             return False
         later, value = next(iter(self._view.iterate(after, prefix + b"\xff")), (b"", b""))
         noted = (value if later[-1:] == KIND_DELETE else None) or self._replaced.get(pack_u64(written) + key[1:])
-        deadline = int.from_bytes(noted, "big") if noted else _deadline_of(self._view.get, key, written)
-        if deadline is None and self._version < self._replaced.since:
+        if noted:
+            return int.from_bytes(noted, "big") <= self._backlog.clock_ms
+        if _is_due(self._backlog, self._view.get, key, written):
+            return True
+        if self._version < self._replaced.since:
             raise RequestRefusedError(*FORGOTTEN[:2])
-        return deadline is not None and deadline <= self._backlog.clock_ms
+        return False
 
     def left_out(
         self, rows: Iterable[tuple[bytes, bytes] | None], *, past: bool = False
