@@ -102,6 +102,7 @@ class Worker:
                 text = "queue %r: job %s has failed without its handler's writes; to keep them, give tr to fail"
                 log.warning(text, self._name, job.id)
         self._in_handler = False
+        await tr.client._await_steps()  # noqa: SLF001 - a joined function that still runs may end the job itself
         if claim.failed:
             tr.cancel()
         else:

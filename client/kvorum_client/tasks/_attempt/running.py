@@ -186,6 +186,7 @@ class _Attempt:
                 outcome = self.done(await call(tr))
             finally:
                 self._mark("stop")
+            await tr.client._await_steps()  # noqa: SLF001 - a joined function that still runs may add a follower
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
             outcome = outcome._replace(progress=self._progress.latest)
