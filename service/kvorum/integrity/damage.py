@@ -16,6 +16,7 @@ from kvorum.core.damage import Condition, DamagedDataError, Fault, Finding
 from kvorum.core.errors import REBUILD, StorageFailedError
 from kvorum.integrity.mark import UNKNOWN_CAUSE, decode_mark, encode_mark
 from kvorum.observe.metrics import Metric, counter, gauge
+from kvorum.statemachine.reads.ranges import MissingRowError
 from kvorum.storage.faults import damage_behind, is_like_an_outage
 from kvorum.storage.layout import DAMAGE_MARK, LOG, STORE_NAME
 
@@ -38,6 +39,8 @@ _SAVE_FIRST: Final = (
 )
 
 _OUTVOTED: Final = Finding("a scan has found that it differs from the data on which a majority agrees", Fault.OUTVOTED)
+
+_LOST_ROW: Final = Finding("a write needs the value of a key, and the store has lost it", Fault.CHECKSUM)
 
 _UNREAD_MARK: Final = Finding(UNKNOWN_CAUSE, Fault.READ, DAMAGE_MARK)
 """Stands for the findings of a mark that cannot be read itself."""
@@ -208,12 +211,14 @@ class Damage:
         finding = damage_behind(error)
         if finding is None and self.is_outvoted and isinstance(error, AssertionError | LookupError):
             finding = self._findings[_OUTVOTED.fault, _OUTVOTED.file]  # the write needs a row that this copy lacks
+        elif isinstance(error, MissingRowError):
+            finding = _LOST_ROW
         if finding is None:
             raise error
         self._mark(finding)
         restart_may_help = is_like_an_outage(finding) and not self._inherited
         if restart_may_help or not self._member.can_leave_work_to_peers:
-            raise with_advice(error, REBUILD) from error
+            raise with_advice(DamagedDataError(finding), REBUILD) from error
         self._stuck_by = self._findings[finding.fault, finding.file]
         self._update_condition()
         self._logger.error("the damaged store takes no more writes: this node votes, but serves no client")

@@ -7,6 +7,7 @@ import pytest
 
 from kvorum.cluster.changes import Action
 from kvorum.core.codec import encode_operation, encode_set
+from kvorum.core.damage import Fault
 from kvorum.core.operations import AtomicCommit, GrantLease, Mutation, MutationKind
 from kvorum.statemachine.rows.layout import KIND_SET, history_prefix_of_current, pack_u64
 from kvorum_client import UnavailableError
@@ -192,15 +193,19 @@ def test_copy_that_is_kept_by_force_serves_again(algorithm, keeps_file, monkeypa
     assert played(story, algorithm) == "ok"
 
 
-def test_write_that_needs_a_lost_row_costs_no_vote():
-    """The outvoted node cannot apply it, and is stuck."""
+@pytest.mark.parametrize("is_outvoted", [True, False], ids=["after the verdict", "before it"])
+def test_write_that_needs_a_lost_row_costs_no_vote(is_outvoted):
+    """The node cannot apply it, and is stuck."""
 
     async def story(stage, world):
         _, call = await world.write(1, "large", encode_set(b"", b"large", bytes(5000)))
         await stage.settle()
         row = history_prefix_of_current(row_of(b"large")) + pack_u64(call.index) + KIND_SET
         world.losses.plant(world.engine(0), row)
-        outvote_at_once(world, 0)
+        if is_outvoted:
+            outvote_at_once(world, 0)
+        else:
+            world.folder(0).volume.failures.append((Fault.CHECKSUM, ""))  # the judge of marks must know of the loss
         await serving(world)
         append = Mutation(MutationKind.APPEND_IF_FITS, b"", b"large", ONE)
         await world.write(1, "append", encode_operation(AtomicCommit(0, (append,))))
