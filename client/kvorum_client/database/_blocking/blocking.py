@@ -158,7 +158,7 @@ class Database:
             keep_ttl: Keep the key's current TTL or lease, which a write otherwise removes.
         """
         db = self.db
-        encoded = encode_value(db.codec, key, value)  # here, so that a warning names the program's line
+        encoded = encode_value(db.codec, key, value)
         self._run(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease, keep_ttl=keep_ttl)))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None) -> bool:
