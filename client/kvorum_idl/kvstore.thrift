@@ -126,7 +126,10 @@ struct GetReadVersionRequest {
   54: optional bool with_history,
 }
 
-/** `history`, if asked for, names the read version in this history of the store: see `WatchRequest`. */
+/**
+ * `history`, if asked for, names the read version in this history of the store: see `WatchRequest`.
+ * `backlog_version` comes while expired keys await their deletion. None of them has expired after that version.
+ */
 struct GetReadVersionResponse {
   1: required i64 read_version,
   2: required bool success,
@@ -135,6 +138,7 @@ struct GetReadVersionResponse {
   21: optional i32 leader_id,
   22: optional string leader_endpoint,
   55: optional string history,
+  66: optional i64 backlog_version,
 }
 
 struct SetReadVersionRequest {

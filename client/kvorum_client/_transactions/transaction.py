@@ -684,8 +684,13 @@ class Transaction:
         """Move on to a version that a quorum has confirmed; raises ConflictError unless the reads hold there too."""
         if not self._is_unconfirmed:
             return
-        newest = int((await self._ask("getReadVersion", {"consistency": "read_index"})).read_version)
-        self._settle(newest, holds=newest == self._read_version or await self._is_unchanged_until(newest))
+        reply = await self._ask("getReadVersion", {"consistency": "read_index"})
+        newest = int(reply.read_version)
+        # Safety: no watch tells of a key that has expired and is not deleted yet.
+        if (reply.backlog_version or 0) > (self._read_version or 0):
+            self._settle(newest, holds=False)
+        else:
+            self._settle(newest, holds=newest == self._read_version or await self._is_unchanged_until(newest))
 
     def _settle(self, version: int, *, holds: bool) -> None:
         if not self._is_unconfirmed:  # another task was quicker

@@ -98,7 +98,11 @@ class ReadVersionCall(ForClients, ReadCall, method="getReadVersion"):
     def read(self) -> None:
         """Take the applied index."""
         state = self.connection.edge.state
-        self.finish(version_reply(self.seqid, state.applied_index, newest_point(state) if self.with_history else b""))
+        history, backlog = newest_point(state) if self.with_history else b"", state.lifetimes.backlog
+        if backlog.clock_ms:
+            self.answer(read_version=state.applied_index, history=history or None, backlog_version=backlog.since)
+        else:
+            self.finish(version_reply(self.seqid, state.applied_index, history))
 
 
 class SnapshotGetCall(ReadCall, method="snapshotGet", fault=FaultTarget.GET):

@@ -9,6 +9,7 @@ import sys
 import pytest
 
 import kvorum
+from kvorum.statemachine.expiry import expiry
 from tests.unit.database.simulation import connect, simulated
 
 
@@ -162,3 +163,24 @@ async def test_error_after_a_caught_outage_rests_on_no_outdated_read(site, endin
         await ending(tr, value)
 
     assert await run(db, after_an_outage) == ("new", ["old", "new"])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("ending", [only_reads, reads_snapshot])
+@simulated
+async def test_deposed_leader_shows_no_key_that_has_expired_behind_a_backlog(site, ending, monkeypatch):
+    """No watch tells of that key before it is deleted."""
+
+    async def then_returns(tr, value):
+        await ending(tr, value)
+        return value
+
+    monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
+    db, _ = await used_to_commit(site)
+    await db.set_many(dict.fromkeys(range(1000), 0), ttl=1)
+    await db.set("key", "old", ttl=1.2)
+    await depose(site, ["other"])
+    await site.until(lambda: site.world.leader().executor.get(b"", db.space.pack("key")) is None)
+
+    assert await run(db, then_returns) == (None, ["old", None])
+    assert site.world.leader().executor.lifetimes.deadlines > 100, "the backlog has lasted"
