@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 from dataclasses import dataclass, fields
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final
@@ -45,11 +46,13 @@ class Answer:
 
 
 class Nodes:
-    """Any node will do: it has a majority confirm that it shows all that was acknowledged."""
+    """Any node of the cluster will do: it has a majority confirm that it shows all that was acknowledged."""
 
     def __init__(self, https: Sequence[str], client: Callable[[float, list[str]], AdminClient]) -> None:
         """``client`` takes a timeout and HTTP endpoints."""
         self._https, self._client = list(https), client
+        self._cluster_id: str | None = None
+        """The cluster that is followed. Another one takes its place only when none of its nodes answers."""
 
     def client(self, timeout_s: float) -> AdminClient:
         """Of all nodes, beginning with the one that answered last."""
@@ -60,17 +63,39 @@ class Nodes:
         The next entries. They, or the CRC of the entry before them, are missing only if no node that answers has them.
 
         Raises:
-            AdminError: No node answers.
+            AdminError: No node answers, or several clusters do, and none of them is followed yet.
         """
+        answer = self._first_answer(self._https, after)
+        if answer.cluster_id != self._cluster_id and len(self._https) > 1:
+            clusters = self._clusters()
+            if self._cluster_id in clusters:  # a member was restarted empty and alone
+                return self._first_answer(clusters[self._cluster_id], after)
+            if clusters.keys() - {answer.cluster_id}:
+                parts = "; ".join(f"{', '.join(https)} to {cluster_id}" for cluster_id, https in clusters.items())
+                message = f"the nodes belong to different clusters: {parts}"
+                raise AdminError(message)
+        self._cluster_id = answer.cluster_id
+        return answer
+
+    def _clusters(self) -> dict[str, list[str]]:
+        """The endpoints that answer, by their cluster."""
+        clusters: dict[str, list[str]] = {}
+        for http in self._https:
+            with suppress(AdminError):
+                clusters.setdefault(self._ask(http, None).cluster_id, []).append(http)
+        return clusters
+
+    def _first_answer(self, https: Sequence[str], after: int | None) -> Answer:
         lacking, problems = None, []
-        for number, http in enumerate(https := self._https):
+        for http in https:
             try:
                 answer = self._ask(http, after)
             except AdminError as problem:
                 problems.append(problem)
                 continue
             if after is None or answer.crc or answer.applied < after:
-                self._https = https[number:] + https[:number]
+                number = self._https.index(http)
+                self._https = self._https[number:] + self._https[:number]
                 return answer
             lacking = answer if lacking is None or answer.entries else lacking
         if lacking is None:  # a node's refusal says more than another's silence
