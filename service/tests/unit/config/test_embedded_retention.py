@@ -14,6 +14,6 @@ def test_an_embedded_database_keeps_the_default_retention(monkeypatch: pytest.Mo
     """The variable may be meant for a server, so the history still reaches back five minutes."""
     monkeypatch.setenv("KVORUM_MVCC__RETENTION_SECONDS", "2")
 
-    _, mvcc = _from_environment()
+    *_, mvcc = _from_environment()
 
     assert mvcc.retention_seconds == 300
