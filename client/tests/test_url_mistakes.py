@@ -33,6 +33,7 @@ def offered_for(url):
         ("app;", ("app;",)),
         ("app:9090", ("app:9090",)),
         ("${APP}", ("${APP}",)),
+        ("%SHOP%", ("%SHOP%",)),
         ("./app", (".", "app")),
     ],
 )
@@ -50,7 +51,7 @@ def test_mistyped_directory_is_refused_and_keeps_its_data(rest, tmp_path):
     assert parse(offered_for(f"file:{tmp_path}/a{rest}")).directory == str(tmp_path / f"a{rest}")
 
 
-@pytest.mark.parametrize("path", ["//var/lib/shop", "//localhost/srv", "//data", "$DATA/shop"])
+@pytest.mark.parametrize("path", ["//var/lib/shop", "//localhost/srv", "//data", "$DATA/shop", "%HOME%/shop"])
 def test_url_that_would_lead_below_the_working_directory_is_refused(path, tmp_path, monkeypatch):
     """A slash is missing, or a variable was not replaced."""
     monkeypatch.chdir(tmp_path)

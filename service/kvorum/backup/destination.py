@@ -19,6 +19,7 @@ from kvorum.backup.lineage import Restored
 from kvorum.backup.names import backups_in, name_of
 from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
+from kvorum.config.text import directory_slip
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -54,6 +55,12 @@ def refuse_if_encrypted(folder: Folder) -> None:
         raise PlainFileError(message)
 
 
+def _refuse_slip(folder: Folder) -> None:
+    """Nobody would look for backups in a directory such as ``$BACKUPS``."""
+    if isinstance(folder, Directory) and (slip := directory_slip(str(folder.path))):
+        raise PlaceError(slip)
+
+
 class Destination:
     """Where a backup goes, and in which form."""
 
@@ -85,6 +92,7 @@ class Destination:
         """In the folder; empty if each backup gets its own."""
         if place != PIPE:
             self.folder, self.name = locate(place, cloud_credentials=cloud_credentials, environment=environment)
+            _refuse_slip(self.folder)
         if self.name.endswith(".age") and not self.recipients:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)

@@ -8,7 +8,6 @@ Flags win over the environment, the environment over the file, and the file over
 from __future__ import annotations
 
 import os
-import re
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -20,7 +19,7 @@ from kvorum.config.environment import find_pod
 from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
 from kvorum.config.settings import Flags, Settings, Tls
 from kvorum.config.sources import Value, Values, bad_value, build_sections, read_environment, read_file
-from kvorum.config.text import clean
+from kvorum.config.text import clean, directory_slip
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.errors import StartupError
 
@@ -33,9 +32,6 @@ DEFAULT_PORT: Final = 9090
 PEER_PORT_DISTANCE: Final = 2000
 HTTP_PORT_DISTANCE: Final = 1000
 NO_LOG_FILES: Final = Path("-")
-
-_UNEXPANDED: Final = re.compile(r"^[~\s]|\$[{(A-Za-z_]|\s$")
-"""What a shell would have replaced or dropped in a path."""
 
 
 def load_settings(
@@ -99,12 +95,8 @@ def _base_path(said: str, warnings: list[str]) -> str:
 
 
 def _check_path(path: str, setting: str) -> None:
-    """Refuse to make a directory whose name is a slip. One that exists may hold the data."""
-    if (found := _UNEXPANDED.search(path)) and not os.path.isdir(path):  # noqa: PTH112 - never raises
-        msg = (
-            f'{setting} "{path}" would make a directory with {found[0][0]!r} in its name. Write the whole path, '
-            "without variables or spaces around it. If you mean this name, create the directory first"
-        )
+    if slip := directory_slip(path):
+        msg = f"{setting} {slip}"
         raise StartupError(msg)
 
 

@@ -14,6 +14,9 @@ _VALUE: Final = re.compile(
     re.DOTALL,
 )
 
+UNEXPANDED: Final = re.compile(r"^[~\s]|\$[{(A-Za-z_]|\s$")
+"""What a shell would have replaced or dropped in a path."""
+
 
 def clean(value: str) -> str:
     """The value of a variable, without what files of variables leave around it where no shell reads them."""
@@ -28,6 +31,17 @@ def clean_path(value: str) -> str:
     paths = (value, *map(str, PurePath(value).parents))
     is_meant = any(clean(path) != path and os.path.exists(path) for path in paths)  # noqa: PTH110 - never raises
     return value if is_meant else clean(value)
+
+
+def directory_slip(path: str) -> str | None:
+    """Why no directory of this name is made, if the name is a slip. One that exists may hold the data."""
+    found = UNEXPANDED.search(path)
+    if not found or os.path.isdir(path):  # noqa: PTH112 - never raises
+        return None
+    return (
+        f'"{path}" would make a directory with {found[0][0]!r} in its name. Write the whole path, '
+        "without variables or spaces around it. If you mean this name, create the directory first"
+    )
 
 
 def decode_text(data: bytes) -> str:

@@ -14,7 +14,7 @@ ONE_URL: Final = "Give one URL, with commas between its hosts and the options la
 
 _ANOTHER_URL: Final = re.compile(r"\w://|[\s,;|]['\"]?(?:kvorums?\+)?(?:file|memory):", re.IGNORECASE)
 
-_VARIABLE: Final = {"a variable that was not replaced": r"\$[{(A-Za-z_]|\{.*\}|<.*>|%\("}
+_VARIABLE: Final = {"a variable that was not replaced": r"\$[{(A-Za-z_]|\{.*\}|<.*>|%\(|%[A-Z_]\w+%(?![\dA-Fa-f]{2})"}
 _IN_SUBSPACE: Final = _VARIABLE | {
     "a ';' or a like separator": r"[;|\\\uff0c\uff1b\uff1f\u3001]",
     "a space before a host": r"\s(?:[\w-]+\.\w|localhost|[a-zA-Z]{2,}-?\d+(?:/|$))",
