@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PIPE: Final = "-"
+HERE: Final = "."
+"""As ``--subspace``: the path of the URL itself. An import takes it even if the export came from below it."""
 URL_HELP: Final = "The database, as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
 FromBackup = Annotated[
     str | None,
@@ -122,7 +124,7 @@ def export(
 
 def path_of(subspace: str) -> tuple[str, ...]:
     """The parts of ``shop/eu``."""
-    return tuple(part for part in subspace.split("/") if part)
+    return () if subspace == HERE else tuple(part for part in subspace.split("/") if part)
 
 
 def span_of(space: Subspace) -> tuple[bytes, bytes]:
@@ -238,7 +240,8 @@ class Export:
         """As it was saved, or at the end of its tail."""
         from kvorum.restore.backup_rows import unpacked
 
-        space = Subspace(path_of(self._subspace))
+        path = path_of(self._subspace)
+        space = Subspace(path)
         with (
             one_line_if_it_fails(),
             tempfile.TemporaryDirectory(prefix="kvorum-export-", dir=scratch) as directory,
@@ -247,7 +250,7 @@ class Export:
             with reading("unpacking", backup) as (chunks, tail):
                 store = stack.enter_context(unpacked(chunks, Path(directory), tail))
             saved = store.manifest
-            first = first_line("/".join(path_of(self._subspace)), self._family, saved.index, store.time_ms / 1000)
+            first = first_line("/".join(path), self._family, saved.index, store.time_ms / 1000, values=None)
             family = b"" if self._family in {None, "default"} else str(self._family).encode()
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)

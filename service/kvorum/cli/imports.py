@@ -12,10 +12,11 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.exports import PIPE, URL_HELP, opened, path_of, span_of
+from kvorum.cli.exports import HERE, PIPE, URL_HELP, opened, path_of, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
+from kvorum.config.text import UNEXPANDED
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client._api.inspection import Inspector
@@ -34,9 +35,6 @@ COMMIT_BYTES: Final = 512 * 1024
 """Small enough that the calls of programs hardly wait for one."""
 
 TTL_S_MIN: Final = 0.1
-
-HERE: Final = "."
-"""As ``--subspace``: the path of the URL itself, even if the export came from below it."""
 
 
 @command("import", target_from(url_option(URL_HELP, required=True), OUTPUT))
@@ -74,9 +72,21 @@ def import_keys(
     The import refuses a target above the subspace that was exported, and values that the URL's codec cannot read. With
     --replace, it also refuses a file without keys, and data that would exceed the target's quota.
     """
-    if subspace and not path_of(subspace):
-        usage_error(f"--subspace {subspace} has no name. Write one, or leave the option out")
+    if subspace not in {"", HERE}:
+        _must_be_names(subspace)
     Import(target, file, subspace, family, keep_expired=keep_expired, persist=persist).run(replace=replace)
+
+
+def _must_be_names(subspace: str) -> None:
+    """The keys would land in a subspace such as ``$APP`` or ``..``, which a URL refuses too."""
+    if not path_of(subspace):
+        usage_error(f"--subspace {subspace} has no name. Write one, or leave the option out")
+    for name in path_of(subspace):
+        if name in {".", ".."} or UNEXPANDED.search(name):
+            usage_error(
+                f"--subspace would make a subspace named {name!r}. Write names such as shop/eu, or {HERE} alone for "
+                "the path of the URL. If you mean this name, write it with escapes in the path of a cluster's URL"
+            )
 
 
 class _Write(NamedTuple):
@@ -162,7 +172,8 @@ class Import:
             usage_error(str(problem))
         self._file = file
         self._name = "standard input" if file == PIPE else file
-        self._subspace = "" if subspace == HERE else subspace
+        self._subspace = subspace
+        self._path = "/".join((*target.address.path, *path_of(subspace)))
         is_new = not target.address.endpoints and not holds_database(target.address.directory)
         self._may_move_up = subspace == HERE or is_new
         """A new directory has no other application, and its URL has no place for a subspace."""
@@ -188,16 +199,16 @@ class Import:
             size, families, origins = self._check(demands, replace=replace) if is_file else (None, set(), set())
             if replace and not families:
                 fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
-            with opened(self._target, self._subspace) as (runner, db, subspace):
-                self._check_origins(subspace, origins, replace=replace)
+            with opened(self._target, self._subspace) as (runner, db, _):
+                self._check_origins(origins, replace=replace)
                 if replace:
                     self._to_clear = families
                     runner.run(_must_have_room(db, demands.bytes))
                 runner.run(self._rehearse(db, demands))
                 with self._open() as file, progress("importing", size) as advanced:
-                    reader, done = Reader(file, self._values), 0
+                    reader, done = Reader(file, self._values, self._path), 0
                     for writes in self._commits(reader):
-                        self._check_origins(subspace, reader.subspaces, replace=replace)
+                        self._check_origins(reader.subspaces, replace=replace)
                         runner.run(self._commit(db, writes))
                         advanced(reader.characters - done, self._written)
                         done = reader.characters
@@ -215,9 +226,9 @@ class Import:
         counts = {"imported": self._written, "expired": self._expired}
         self._target.print(f"imported {self._written:,} keys{ran_out}", counts)
 
-    def _check_origins(self, subspace: str, origins: set[str], *, replace: bool) -> None:
+    def _check_origins(self, origins: set[str], *, replace: bool) -> None:
         if replace or not self._may_move_up:
-            _must_not_be_above(subspace, origins, replace=replace)
+            _must_not_be_above(self._path, origins, replace=replace)
 
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
@@ -225,7 +236,7 @@ class Import:
     def _check(self, demands: _Demands, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
-            reader, done = Reader(file, self._values), 0
+            reader, done = Reader(file, self._values, self._path), 0
             for writes in self._commits(reader):
                 demands.add(writes)
                 advanced(reader.characters - done)

@@ -46,12 +46,18 @@ class LineError(ValueError):
 
 
 def first_line(
-    subspace: str, family: str | None, version: int, time_s: float, since: int | None = None, values: str = "json"
+    subspace: str,
+    family: str | None,
+    version: int,
+    time_s: float,
+    since: int | None = None,
+    values: str | None = "json",
 ) -> bytes:
     """
     Says what follows, and from when times to live count.
 
-    With ``since``, only the changes after this version follow. ``values`` is the codec of the URL that was exported.
+    With ``since``, only the changes after this version follow. ``values`` is the codec of the URL that was exported,
+    and None for a backup.
     """
     time = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
     said = {"kvorum_export": FORMAT, "subspace": subspace, "family": family, "version": version, "time": time}
@@ -110,8 +116,8 @@ def _fits_doubles(text: bytes) -> bool:
 class Reader:
     """The rows of one export or several, or of lines that somebody has written."""
 
-    def __init__(self, file: io.BufferedReader, values: str = "bytes") -> None:
-        """``values`` names the codec of the program that is to read the rows."""
+    def __init__(self, file: io.BufferedReader, values: str = "bytes", target: str = "") -> None:
+        """``values`` names the codec of the program that is to read the rows, and ``target`` its subspace."""
         head = file.peek(HEAD_BYTES)
         if kind := packing_of(head):
             msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
@@ -131,7 +137,8 @@ class Reader:
         """Whether an export holds only the changes since another one."""
         self._is_open = False
         self._values, self._codec = values, codec_named(values)
-        self._exported_values = "json"
+        self._exported_values: str | None = "json"
+        self._target, self._goes_back = target, False
 
     def __iter__(self) -> Iterator[Row]:
         """Raises LineError."""
@@ -175,21 +182,34 @@ class Reader:
     def _checked_row(self, fields: dict[str, Any]) -> Row:
         # An export's `value` stands for the bytes that were stored. In other lines it is the program's value.
         row = _row(fields, _JSON if self._is_open or self._values == "bytes" else self._codec)
-        if "deleted" not in fields and "key" in fields and _OWN_KEYS not in row.key:
-            self._must_be_readable(row.value)
+        if "deleted" not in fields and _is_of_program(row.key):
+            self._must_be_readable(row.value, self._source(is_json="value" in fields))
         return row
 
-    def _must_be_readable(self, value: bytes) -> None:
+    def _source(self, *, is_json: bool) -> str:
+        """
+        The codec that gives a line's value its meaning; ``bytes`` if any meaning will do.
+
+        A backup knows no codec. What goes back to its own subspace is trusted more than what goes elsewhere.
+        """
+        if not self._is_open:
+            return "bytes"
+        if self._exported_values is not None:
+            return self._exported_values
+        if self._goes_back:
+            return "bytes" if is_json else self._values
+        return "json" if is_json else "bytes"
+
+    def _must_be_readable(self, value: bytes, source: str) -> None:
         """A subspace may mix codecs, so an export goes back unchecked to the codec that it came from."""
-        of_own_lines = "json" if self._values == "json" else "bytes"  # a URL without a codec takes any `text`
-        source = self._exported_values if self._is_open else of_own_lines
         if self._values in {source, "bytes"} or (meant := _read_by(codec_named(source), value)) is None:
             return
         found = _read_by(self._codec, value)
         if found is None or (source != "bytes" and found != meant):
+            taking = (self._is_open and self._exported_values) or "bytes"
             _refuse(
                 f"a program with values={self._values} would not get this value. "
-                f"To store it as it is, import with values={source} in the URL"
+                f"To store it as it is, import with values={taking} in the URL"
             )
 
     def _begin(self, fields: dict[str, Any]) -> None:
@@ -205,11 +225,21 @@ class Reader:
         self.family, self._is_open = family, True
         self._exported_values = fields.get("values", "json")
         self.version, self.has_changes = fields.get("version"), self.has_changes or "since" in fields
-        self.subspaces.add(str(fields.get("subspace") or ""))
+        self.subspaces.add(origin := str(fields.get("subspace") or ""))
+        self._goes_back = origin == self._target
 
 
 def _refuse(text: str) -> NoReturn:
     raise ValueError(text)
+
+
+def _is_of_program(key: bytes) -> bool:
+    """Whether a program reads the key's value with its codec. Raw keys are no tuples."""
+    try:
+        unpack(key)
+    except ValueError:
+        return False
+    return _OWN_KEYS not in key
 
 
 def _read_by(codec: Codec, value: bytes) -> Any:

@@ -79,7 +79,7 @@ def test_long_digits_that_doubles_keep_stay_readable():
     assert json.loads(line_of(pack(("a",)), JsonCodec().encode(value), math.inf))["value"] == value
 
 
-CLEAN = '{"key": "é", "value": 1}\n{"key": ["a", 2], "text": "b", "ttl": 5}\n'
+CLEAN = '{"key": "é", "value": 1}\n{"key": ["a", 2], "text": "[2]", "ttl": 5}\n'
 
 
 @pytest.mark.parametrize(
@@ -229,7 +229,7 @@ async def test_replace_deletes_nothing_if_the_file_is_above_a_limit_of_the_targe
 
     def replace(*lines):
         file.write_text("".join(json.dumps(line) + "\n" for line in lines))
-        return command("import", str(file), "--url", url, "--replace")
+        return command("import", str(file), "--url", f"{url}?values=bytes", "--replace")
 
     good = [{"key": number, "value": 1} for number in range(1001)]
     long, large = {"key": "k" * 92, "text": ""}, {"key": "a", "text": "x" * 1000}

@@ -25,8 +25,8 @@ def export_of(rows, codec):
     return b"".join([first_line("shop/eu", None, 1, 0, values=codec), *lines, last_line(len(lines))])
 
 
-def values_in(data, codec):
-    return [row.value for row in Reader(io.BufferedReader(io.BytesIO(data)), codec)]
+def values_in(data, codec, target=""):
+    return [row.value for row in Reader(io.BufferedReader(io.BytesIO(data)), codec, target)]
 
 
 @pytest.mark.slow
@@ -58,7 +58,10 @@ def test_own_lines_are_written_with_the_codec_of_the_url(codec, tmp_path):
         assert db.get("motto") == "fresh tea"
 
 
-@pytest.mark.parametrize(("line", "codec"), [('"value": [1]', "str"), ('"text": "[1]"', "cbor")])
+@pytest.mark.parametrize(
+    ("line", "codec"),
+    [('"value": [1]', "str"), ('"text": "[1]"', "cbor"), ('"text": "tea"', "json"), ('"base64": "gAE="', "json")],
+)
 def test_own_line_that_the_codec_cannot_read_is_refused(line, codec):
     """With its number."""
     with pytest.raises(LineError, match="line 1"):
@@ -76,7 +79,7 @@ def test_export_of_another_codec_is_refused(source, target):
 
 
 def test_mixed_subspace_goes_back_byte_for_byte():
-    """Tasks write JSON under any codec, and a cache writes pickles. An export of a backup names no codec."""
+    """Tasks write JSON under any codec, and a cache writes pickles. Earlier releases named no codec."""
     rows = {("a",): codec_named("cbor").encode([1]), ("kvorum.tasks", "job"): b'{"id":1}', ("cache",): b"\x80\x05."}
     for source, target in (("cbor", "cbor"), ("json", "cbor"), ("json", "json")):
         assert values_in(export_of(rows, source), target) == [*rows.values()]
@@ -90,3 +93,50 @@ def test_export_names_its_codec(tmp_path):
         db.set("motto", "fresh tea")
         assert run("export", file, "--url", f"{url}?values=cbor").exit_code == 0
         assert "import with values=cbor" in run("import", file, "--url", url).stderr
+
+
+def test_key_of_any_type_is_checked_but_no_raw_key():
+    """A program's key may hold bytes or a large id. Thrift clients have no codec."""
+    with pytest.raises(LineError, match="values=cbor"):
+        values_in(export_of({(b"id", 2**60): codec_named("cbor").encode("tea")}, "cbor"), "json")
+    assert values_in(line_of(b"raw", b"tea", float("inf")), "json") == [b"tea"]
+
+
+@pytest.mark.parametrize(("codec", "value"), [("json", "tea"), ("cbor", "tea"), ("str", "5"), ("str", '{"a":1}')])
+def test_export_from_a_backup_goes_back_with_the_url_of_its_program(codec, value):
+    """Also a string that looks like JSON, and a cache's pickle beside it."""
+    rows = {("a",): codec_named(codec).encode(value), ("cache",): b"\x80\x05."}
+    assert values_in(export_of(rows, None), codec, "shop/eu") == [*rows.values()]
+
+
+@pytest.mark.parametrize(("source", "target"), [("cbor", "json"), ("str", "json"), ("json", "cbor"), ("json", "str")])
+def test_export_from_a_backup_is_checked_in_another_subspace(source, target):
+    """The right codec takes it, and so does the one that the refusal offers."""
+    stored = codec_named(source).encode("fresh tea")
+    data = export_of({("motto",): stored}, None)
+    with pytest.raises(LineError, match=r"line 2: .*import with values=bytes"):
+        values_in(data, target, "copy")
+    assert values_in(data, source, "copy") == values_in(data, "bytes", "copy") == [stored]
+
+
+@pytest.mark.slow
+def test_export_from_a_backup_claims_no_codec(tmp_path):
+    """So the default codec takes its values only in the subspace that they came from."""
+    url, backup, file = f"file:{tmp_path}/db", tmp_path / "backup", tmp_path / "export"
+    with kvorum.connect(f"{url}?values=cbor") as db:
+        db.set(("shop", "motto"), "fresh tea")
+    assert run("snapshot", "save", backup, "--from-directory", tmp_path / "db/node_0").exit_code == 0
+    assert run("export", file, "--backup", backup, "--subspace", "shop").exit_code == 0
+    with kvorum.connect(f"{url}?values=cbor") as db:
+        db.delete(("shop", "motto"))
+        assert "values=bytes" in run("import", file, "--url", url, "--subspace", "copy").stderr
+        assert run("import", file, "--url", url, "--subspace", "shop").exit_code == 0
+        assert dict(db.items()) == {("shop", "motto"): "fresh tea"}
+        assert "exported 1 keys" in run("export", tmp_path / "all", "--url", url, "--subspace", ".").stderr
+
+
+@pytest.mark.parametrize("subspace", ["./", "..", "shop/../eu", "$APP", "shop/${REGION}", "shop "])
+def test_import_makes_no_subspace_of_a_slip(subspace):
+    """The keys would lie where no program looks."""
+    refused = run("import", "file", "--url", "memory:", "--subspace", subspace)
+    assert (refused.exit_code, "would make a subspace named" in refused.stderr) == (2, True)
