@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import math
 import re
+import shlex
 from typing import Any, Final, NoReturn
 
 from kvorum.cli.byte_keys import STDIN
@@ -26,6 +27,8 @@ _LIKE_JSON: Final = re.compile(
 )
 """The beginning of what is meant as JSON."""
 
+_QUOTED_MAX: Final = 200
+
 
 def read_json(text: str) -> Any:
     """
@@ -41,15 +44,21 @@ def read_json(text: str) -> Any:
             at = f", at {text[problem.pos :][:12]!a}" if isinstance(problem, json.JSONDecodeError) else ""
             msg = (
                 f"{text[:40]!r} begins like JSON and is none ({problem}{at}). JSON has straight double quotes, no "
-                "comments and no comma at an end; a string that begins like this has to be JSON as well"
+                f"comments and no comma at an end. Correct it, or write {_as_string(text)} for the string"
             )
             raise ValueError(msg) from None
         return text
     if isinstance(value, int | float) and (shown := json.dumps(value)) != text:
         as_number = f"Write {shown} for that value, or" if abs(value) != math.inf else "Write"
-        msg = f"{text[:40]!r} would come back as {shown}. {as_number} '{json.dumps(text[:40])}' for the string"
+        msg = f"{text[:40]!r} would come back as {shown}. {as_number} {_as_string(text)} for the string"
         raise ValueError(msg)
     return value
+
+
+def _as_string(text: str) -> str:
+    """What to type in a shell to store the text as a string."""
+    is_short = len(text) <= _QUOTED_MAX
+    return shlex.quote(json.dumps(text, ensure_ascii=not text.isprintable())) if is_short else "it in JSON's quotes"
 
 
 def without_line_end(text: str) -> str:

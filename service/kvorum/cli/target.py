@@ -56,8 +56,7 @@ class Target:
         if source != "variables" and "http_endpoints" not in typed:
             options["http_endpoints"] = None  # those of the environment belong to its endpoints
         if url is None or source == "other flag":
-            files = tls_of_environment()
-            return cls(**options, tls=files if files.ca_file else None)
+            return cls(**options, tls=_tls_without_url(context))
 
         address = _address(context, url)
         if source == "url":
@@ -154,13 +153,29 @@ def _must_share_a_node(address: Address, endpoints: str) -> None:
 def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:
     """The files of ``--ca-file`` and its like, else those of the URL, else those of the environment."""
     if address.tls is None:
-        if address.endpoints and flags.get("ca_file"):
-            usage_error("--ca-file asks for TLS, but the URL has none. Write kvorums:// there, or give --endpoints")
+        if address.endpoints and (flag := _tls_flag(flags)):
+            usage_error(f"{flag} asks for TLS, but the URL has none. Write kvorums:// there, or give --endpoints")
         return None
     files = tls_of_environment()
     trusted = files if flags.get("ca_file") or address.tls.ca_file is None else address.tls
     own = files if flags.get("cert_file") or address.tls.cert_file is None else address.tls
     return Tls(trusted.ca_file, own.cert_file, own.key_file)
+
+
+def _tls_without_url(context: typer.Context) -> Tls | None:
+    """Only a CA turns TLS on. A command that seems to lack it by mistake does not connect in plain text."""
+    files = tls_of_environment()
+    if files.ca_file:
+        return files
+    if "endpoints" in context.params:
+        refuse_empty_variable("KVORUM_TLS__CA_FILE")
+        if flag := _tls_flag(context.find_root().params):
+            usage_error(f"{flag} asks for TLS, but no CA is named. Add --ca-file, or give a URL with kvorums://")
+    return None
+
+
+def _tls_flag(flags: dict[str, Any]) -> str | None:
+    return next((f"--{name}-file" for name in ("ca", "cert", "key") if flags.get(f"{name}_file")), None)
 
 
 def tls_of_environment() -> Tls:

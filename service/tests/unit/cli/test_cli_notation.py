@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 
 import pytest
 from hypothesis import HealthCheck, given, settings
@@ -73,3 +75,12 @@ def test_what_begins_like_json_and_is_none_is_refused(text):
     """A forgotten quote does not become a string."""
     with pytest.raises(ValueError, match="begins like JSON"):
         read_json(text)
+
+
+@pytest.mark.parametrize("text", ["[INFO] it's up", "{name}", '"a" b', "0." + "123456789" * 6])
+def test_refusal_spells_the_whole_string_for_a_shell(text):
+    """What it offers can be pasted."""
+    with pytest.raises(ValueError, match="for the string") as refused:
+        read_json(text)
+    offered = str(refused.value).removesuffix(" for the string")
+    assert read_json(*shlex.split(re.split(", or (?:write )?", offered)[-1])) == text

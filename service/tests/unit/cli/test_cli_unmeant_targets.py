@@ -9,6 +9,7 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 import kvorum
+from kvorum.backup.destination import Destination
 from kvorum.cli.commands import app
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.target import Target
@@ -22,7 +23,8 @@ def run(line, **environment):
 def target_of(monkeypatch):
     """What a command would talk to. The command ends before it asks a node."""
     for name in ("CA", "CERT", "KEY"):
-        monkeypatch.setenv(f"KVORUM_TLS__{name}_FILE", "")  # the flags set these
+        monkeypatch.setenv(f"KVORUM_TLS__{name}_FILE", "")  # the flags set these, so they must be put back
+        monkeypatch.delenv(f"KVORUM_TLS__{name}_FILE")
 
     def read(line, **environment):
         found = []
@@ -82,6 +84,7 @@ def test_empty_place_is_refused(line, said):
     [
         ("set a b", "KVORUM_URL"),
         ("member remove 1", "KVORUM_ENDPOINTS"),
+        ("set a b -e 127.0.0.1:1", "KVORUM_TLS__CA_FILE"),
         ("snapshot save b/ --from-directory d", "KVORUM_ENCRYPT_TO"),
         ("archive b -e 127.0.0.1:1", "KVORUM_ENCRYPT_TO"),
     ],
@@ -175,3 +178,21 @@ def test_key_commands_reach_the_program_s_keys_through_the_variable(tmp_path):
         assert dict(db.items()) == {"open": True, "": ""}
         assert run("get open", KVORUM_URL=url).stdout == "true\n"
         assert run("range", KVORUM_URL=url).stdout == "('',)\t\nopen\ttrue\n"
+
+
+@pytest.mark.parametrize("nodes", ["--endpoints db:1", "--url kvorum://db:1"])
+def test_certificate_is_not_dropped_for_a_plain_connection(nodes, target_of):
+    """Whoever names a certificate expects TLS."""
+    assert "--cert-file asks for TLS" in target_of(f"--cert-file c --key-file k set a b {nodes}")
+
+
+@pytest.mark.parametrize("command", ["snapshot save", "archive"])
+@pytest.mark.parametrize("place", ["$BACKUPS/", "old/${APP}/", "~/backups/", " backups/"])
+def test_backups_go_to_no_directory_that_a_shell_should_have_expanded(command, place, tmp_path, monkeypatch):
+    """Nobody would look for them there. A directory that exists may have backups already."""
+    monkeypatch.chdir(tmp_path)
+    refused = run(f"{command} '{place}' -e 127.0.0.1:1")
+    assert (refused.exit_code, "create the directory first" in refused.stderr) == (2, True), refused.stderr
+    assert not [*tmp_path.iterdir()]
+    (tmp_path / place).mkdir(parents=True)
+    assert Destination(place).folder.path.resolve() == tmp_path / place
