@@ -84,7 +84,7 @@ def test_automatic_rollback_keeps_five_voters_while_a_machine_is_drained(release
         )
         assert not any(pod_is_ready(pod) for pod in release.pods().values() if pod["spec"].get("nodeName") == machine)
 
-        for value in ("reads.consistencyLevel=leader", "config.consensus.election_timeout_ms=-1"):
+        for value in ("reads.consistencyLevel=leader", "extraArgs[0]=--no-such-option"):
             said = failed_upgrade(release, value, "--timeout=120s")
 
             assert "their number stays 5" in said

@@ -1,8 +1,8 @@
 """
 The chart's checks where templates have no view of the cluster: before a rollback, and for tools such as Argo CD.
 
-It makes the decisions of templates/_preflight.tpl again, and gets its messages from there. It is part of the chart and
-needs only what the image of every release has.
+It makes the decisions of templates/_preflight.tpl again, and gets its messages from there. Before an upgrade, it also
+has the new image check the settings. It is part of the chart and needs only what the image of every release has.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ import os
 import re
 import socket
 import ssl
+import subprocess
 import sys
 import time
 import urllib.error
@@ -64,6 +65,17 @@ def size(quantity: str) -> float:
     """A quantity of Kubernetes in bytes."""
     number = quantity.rstrip("mkKMGTPEi")
     return float(number) * UNITS[quantity.removeprefix(number)]
+
+
+def settings_refusal(wanted: Any) -> str | None:
+    """With settings that a node refuses, the rollout would stop a pod and then hang."""
+    if not (settings := wanted.get("settings")):
+        return None
+    command = [sys.executable, "-Im", "kvorum", "check-config", "--config", "/dev/stdin"]
+    environment = os.environ | settings["variables"]
+    done = subprocess.run(command, input=settings["file"], env=environment, capture_output=True, text=True, check=False)
+    reason = done.stderr.strip().replace("/dev/stdin", "kvorum.toml")
+    return wanted["messages"]["settings"].replace("REASON", reason) if done.returncode else None
 
 
 def tls_refusal(wanted: Any, live: Any) -> str | None:
@@ -181,6 +193,8 @@ def rollout_refusal(wanted: Any, live: Any) -> str | None:
 
 def check_upgrade(wanted: Any) -> str | None:
     """Why the upgrade is refused, if it is."""
+    if (refusal := settings_refusal(wanted)) or not wanted["useApi"]:
+        return refusal
     if live := get(statefulset_path(wanted)):
         return rollout_refusal(wanted, live) or version_refusal(wanted)
     running = orphans(wanted)

@@ -230,7 +230,7 @@ updateStrategy:
 upgrade:
   # -- Upgrade although a pod is down and the quorum will be lost: the number that the refusal names, which works once, or true.
   force: false
-  # -- Check the image and the running pods in a job before each rollback and upgrade; Argo CD has no other check. Upgrades need rbac.create and scaling.useApi for it.
+  # -- Check the image, the settings and the running pods in a job before each rollback and upgrade; Argo CD has no other check. Without rbac.create and scaling.useApi, an upgrade checks no pods.
   hook: true
 
 probes:
@@ -253,7 +253,7 @@ probes:
     timeoutSeconds: 5
     failureThreshold: 6
 
-# -- Checks kvorum.toml in an init container. A bad value then stops a rollout at its first pod, whose log says why.
+# -- Checks kvorum.toml in the job before an upgrade, and in an init container of each pod. Their logs name a bad setting.
 checkConfig: true
 
 # -- Spreads pods over nodes: soft, hard (at most one pod per node; others stay Pending) or none.

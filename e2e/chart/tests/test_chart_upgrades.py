@@ -132,6 +132,7 @@ class Running:
         hook.call = lambda method, path, body=None, _kind=None: self.writes.append((method, path.split("/")[-1], body))
         hook.time = SimpleNamespace(monotonic=itertools.count().__next__, sleep=lambda _: self.later())
         hook.HTTP_PORT = self.status_port
+        hook.settings_refusal = lambda _: None  # it starts a process; see test_chart_config.py
         if not self.status_port:
             hook.version_refusal = lambda _: None
         return hook.main(json.loads(container["args"][0]) | {"headless": "127.0.0.1"})

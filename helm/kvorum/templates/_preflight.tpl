@@ -14,6 +14,12 @@ Both replace the words in capitals in these messages.
 tls: >-
   tls.peers: the pods that run have "RUNNING", and cannot talk to others with "{{ include "kvorum.tlsStep" . }}".
   Take one step at a time, each with its own upgrade: tls.mode=none, then tls.peers=accept, use, require.
+settings: |-
+  The pods would not start with these settings. Nothing was changed.
+
+  REASON
+
+  Correct the value. To remove a key under config, add {{ $set }}config.SECTION.KEY=null; for a whole section, {{ $set }}config.SECTION=null.
 grow: |-
   storage.size: Kubernetes does not let a StatefulSet's RUNNING change to {{ .Values.storage.size }}. Nothing was changed. If the StorageClass allows expansion, these steps grow the volumes while the pods serve:
 
@@ -65,19 +71,19 @@ Repair first. If a pod runs, its node may be damaged or waiting: {{ $describe }}
 {{- mulf $number (get $units (trimPrefix $number $text)) | int64 -}}
 {{- end -}}
 
-{{/* A node does not start with an unknown setting, so the rollout would stop a pod and then hang. */}}
-{{- define "kvorum.preflight.config" -}}
-{{- $known := .Files.Get "files/settings.yaml" | fromYaml -}}
-{{- range $section, $keys := .Values.config -}}
-{{- if not (hasKey $known $section) -}}
-{{- fail (printf "config.%s is no section of the settings. Nothing was changed. Remove it (%sconfig.%s=null), or write one of %s" $section (include "kvorum.set" $) $section (keys $known | sortAlpha | join ", ")) -}}
+{{/*
+The file and the variables with which the first pod would start. Variables from elsewhere are left out: a Secret or a
+ConfigMap may change with this upgrade, and the hook would see the old one.
+*/}}
+{{- define "kvorum.preflight.settings" -}}
+{{- $variables := dict "POD_NAME" (printf "%s-%d" (include "kvorum.fullname" .) (int .Values.firstOrdinal)) "POD_NAMESPACE" .Release.Namespace -}}
+{{- range .Values.extraEnv -}}
+{{- $value := toString .value -}}
+{{- if and .value (regexMatch "(?i)^KVORUM_" .name) (not (contains "$(" $value)) -}}
+{{- $_ := set $variables .name $value -}}
 {{- end -}}
-{{- range $key, $_ := $keys -}}
-{{- if not (has $key (get $known $section)) -}}
-{{- fail (printf "config.%s.%s is no setting. Nothing was changed. Remove it (%sconfig.%s.%s=null), or write one of %s" $section $key (include "kvorum.set" $) $section $key (get $known $section | join ", ")) -}}
 {{- end -}}
-{{- end -}}
-{{- end -}}
+{{- toJson (dict "file" (include "kvorum.toml" .) "variables" $variables) -}}
 {{- end -}}
 
 {{/* Pods understand each other only if their steps are neighbours; otherwise the rollout would hang. */}}

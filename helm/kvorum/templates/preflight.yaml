@@ -1,5 +1,4 @@
 {{- include "kvorum.defaults" . }}
-{{- include "kvorum.preflight.config" . }}
 {{- include "kvorum.preflight.tls" . }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) }}
 {{- include "kvorum.preflight.storage" (list $ .) }}
@@ -19,7 +18,8 @@ metadata:
 {{- $ownRole := and .Values.rbac.create .Values.scaling.useApi }}
 {{- range $rollback := list false true }}
 {{- with $ }}
-{{- if and .Values.upgrade.hook (or $ownRole $rollback) }}
+{{- $checksSettings := and .Values.checkConfig (not .Values.diagnosticMode) (not $rollback) }}
+{{- if and .Values.upgrade.hook (or $ownRole $rollback $checksSettings) }}
 {{- /* The first pod with the new image. If that can't be pulled, no server is touched, and Helm's error has this name. */}}
 {{- $name := include "kvorum.jobName" (list . (ternary "check-rollback" "pull-image-and-check" $rollback)) }}
 {{- $component := ternary "rollback" "preflight" $rollback }}
@@ -32,12 +32,14 @@ metadata:
 {{- range until (ternary 100 0 (and $rollback $ownRole)) }}
 {{- $records = append $records (printf "sh.helm.release.v1.%s.v%d" $.Release.Name (add . (mul 50 (div $.Release.Revision 50)))) }}
 {{- end }}
+{{- /* Without a Role of its own, the job before an upgrade checks only the settings. */}}
+{{- $useApi := ternary .Values.scaling.useApi $ownRole $rollback }}
 {{- $wanted := dict
   "rollback" $rollback
   "name" (include "kvorum.fullname" .)
   "namespace" .Release.Namespace
   "headless" (printf "%s.%s.svc.%s" (include "kvorum.headless" .) .Release.Namespace .Values.clusterDomain)
-  "useApi" .Values.scaling.useApi
+  "useApi" $useApi
   "replicas" (int .Values.scaling.plan.replicas)
   "grows" (lt (.Values.scaling.plan.running | default .Values.scaling.plan.replicas) .Values.scaling.plan.replicas)
   "firstOrdinal" (int .Values.firstOrdinal)
@@ -48,6 +50,9 @@ metadata:
   "partition" (int .Values.updateStrategy.partition)
   "force" (toString .Values.upgrade.force)
   "messages" (include "kvorum.preflight.messages" . | fromYaml) }}
+{{- if $checksSettings }}
+{{- $_ := set $wanted "settings" (include "kvorum.preflight.settings" . | fromJson) }}
+{{- end }}
 {{- if $ownRole }}
 ---
 apiVersion: v1
@@ -104,8 +109,13 @@ spec:
       {{- include "kvorum.jobPodMetadata" (list . $component) | nindent 6 }}
     spec:
       restartPolicy: Never
-      serviceAccountName: {{ ternary $name (include "kvorum.serviceAccount" .) $ownRole | quote }}
-      automountServiceAccountToken: {{ .Values.scaling.useApi }}
+      {{- if $ownRole }}
+      serviceAccountName: {{ $name | quote }}
+      {{- /* At an installation, the chart makes the servers' ServiceAccount only after this job. */}}
+      {{- else if or $rollback (not .Values.serviceAccount.create) }}
+      serviceAccountName: {{ include "kvorum.serviceAccount" . | quote }}
+      {{- end }}
+      automountServiceAccountToken: {{ $useApi }}
       {{- include "kvorum.jobPodSpec" . | nindent 6 }}
       containers:
         - name: preflight
