@@ -156,6 +156,27 @@ async def test_token_that_came_before_the_nodes_knew_it_is_shown_again(nodes, sh
             assert await client.get(b"k") is None
 
 
+async def test_token_that_another_connection_has_taken_since_is_shown_again(nodes) -> None:
+    """Its user was made between the two logins. The first connection does not repeat its old refusal."""
+    token, users, proven = Token("shop"), [], []
+    refused = {"error": "not allowed", "error_code": "UNAUTHENTICATED"}
+
+    def authenticate(request):
+        proven.append(request.token in users)
+        return {"success": proven[-1]}
+
+    nodes[0].on("authenticate", authenticate)
+    nodes[0].on("get", lambda _: {"found": False, "value": b""} | ({} if proven[-1] else refused))
+    async with KvorumClient([nodes[0].endpoint], token=token, connections_max=1) as early:
+        with pytest.raises(PermissionDeniedError):
+            await early.get(b"k")
+        users.append("shop")
+        async with KvorumClient([nodes[0].endpoint], token=token, connections_max=1) as late:
+            assert await late.get(b"k") is None
+        proven.append(False)  # that login was not the first connection's
+        assert await early.get(b"k") is None
+
+
 def test_file_stays_the_same_in_another_directory(tmp_path, monkeypatch) -> None:
     """Its path is relative."""
     (tmp_path / "token").write_text("kvorum_1")

@@ -124,6 +124,8 @@ class Connection(asyncio.Protocol):
         """The token that the node was given last."""
         self._show_again_at = 0.0
         """When to try a token once more that the node did not take: its user may be made later."""
+        self._accepted_before = 0
+        """The token's count of accepted logins at the latest refusal here."""
         self.stranger = ""
         """Why the node does not know who we are, although there is a token."""
         self._on_room = on_room
@@ -367,6 +369,8 @@ class Connection(asyncio.Protocol):
             return
         if reply.result().success:
             self.was_known = True
+            assert self._token is not None
+            self._token._accepted += 1  # noqa: SLF001 - of this package
         else:
             self.stranger = reply.result().error or "the node did not take the token"
 
@@ -378,9 +382,10 @@ class Connection(asyncio.Protocol):
         if self._token is None:
             return False
         self._token._doubt()  # noqa: SLF001 - of this package
-        if self.was_known and self.stranger:  # the token came here before it came to the nodes
+        accepted = self._token._accepted  # noqa: SLF001 - of this package
+        if self.stranger and accepted != self._accepted_before:  # the nodes may know the token by now
             self._shown = ""
-        self.was_known = False
+        self.was_known, self._accepted_before = False, accepted
         return logins != self.logins or self._token.current() != self._shown
 
     def retire(self) -> None:

@@ -55,6 +55,9 @@ def _token_in(text: str) -> str:
 class Token:
     """An authentication token, given as text or as a file. The file is re-read, so the token can be rotated."""
 
+    _accepted = 0
+    """How many logins with this token the nodes have accepted, on any connection."""
+
     def __init__(self, text: str | None = None, file: str | Path | None = None) -> None:
         """Take the token from ``text``, or from ``file``."""
         self._text = _token_in(text or "")
