@@ -45,13 +45,15 @@ def _unheard_host(settings: Settings) -> str | None:
     listen = settings.deployment.listen
     if not all(map(is_loopback, listen)):
         return None
+    # A relay on this machine may pass on what comes to another loopback address.
+    hosts = [host for host in settings.own_hosts if not is_loopback(host)]
     if settings.is_listen_default:
         # No lookup: many hosts files lead the machine's own name to loopback, which other machines don't reach.
-        return next((host for host in settings.own_hosts if not is_loopback(host)), None)
+        return next(iter(hosts), None)
     if not settings.multi_node:
         return None  # it may advertise the address of a proxy
     heard = {address for host in listen for address in addresses_of(host)}
-    return next((host for host in settings.own_hosts if not _leads_to(host, heard)), None)
+    return next((host for host in hosts if not _leads_to(host, heard)), None)
 
 
 def _leads_to(host: str, addresses: set[str]) -> bool:

@@ -51,7 +51,6 @@ def refusal(text: str) -> str:
         ('advertise_endpoint = "there.test:9090"', "there.test"),
         ('listen = "localhost"\nreplica_endpoints = ["there.test:9090"]', "there.test"),
         ('listen = "localhost"\nreplica_endpoints = ["unknown.test:9090"]', "unknown.test"),
-        ('listen = "localhost"\nreplica_endpoints = ["127.0.0.2:9090"]', "127.0.0.2"),
     ],
 )
 def test_node_that_is_called_where_it_does_not_listen_is_refused(text: str, host: str) -> None:
@@ -66,12 +65,13 @@ def test_node_that_is_called_where_it_does_not_listen_is_refused(text: str, host
         'replica_endpoints = ["localhost:9090", "127.0.0.1:9091"]',
         'replica_endpoints = ["127.0.0.2:9090", "127.0.0.3:9091"]',
         'listen = "127.0.0.1"\nreplica_endpoints = ["here.test:9090"]',
+        'listen = "localhost"\nreplica_endpoints = ["127.0.0.2:9090"]',
         'listen = "10.0.0.5"\nreplica_endpoints = ["203.0.113.9:9090"]',
         'listen = "localhost"\nadvertise_endpoint = "there.test:9090"',
     ],
 )
 def test_node_that_can_be_reached_starts(text: str) -> None:
-    """A written ``listen`` may be behind address translation, or a single node behind a proxy."""
+    """A written ``listen`` may be behind address translation or a relay on loopback, or a single node behind a proxy."""
     assert refusal(text) == ""
 
 
