@@ -30,7 +30,7 @@ def name_of(url: str | None, *, pinned: bool) -> str | None:
         elif not isinstance(relative_paths.meaning_of(url), Resolved):
             relative_paths.note(url)
     except ValueError as problem:  # the first call raises it; tests need no valid URL
-        if url and not stand_ins:
+        if url is not None and not stand_ins:
             _log.warning("a back end will fail at its first call: %s", str(problem))
     if pinned:
         _pinned.add(name)

@@ -24,7 +24,7 @@ _settings: Final[dict[str, Address]] = {}
 
 def text_of(url: str | None) -> str:
     """The URL itself, or that in KVORUM_URL."""
-    return url or os.environ.get("KVORUM_URL", "")
+    return os.environ.get("KVORUM_URL", "") if url is None else url
 
 
 def note(url: str | None) -> str | None:
