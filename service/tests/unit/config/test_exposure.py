@@ -71,7 +71,7 @@ def test_node_that_is_called_where_it_does_not_listen_is_refused(text: str, host
     ],
 )
 def test_node_that_can_be_reached_starts(text: str) -> None:
-    """A written ``listen`` may be behind address translation or a relay on loopback, or a single node behind a proxy."""
+    """A written ``listen`` may be behind address translation or a local relay, or a single node behind a proxy."""
     assert refusal(text) == ""
 
 
