@@ -273,11 +273,12 @@ def test_every_cluster_version_is_documented() -> None:
     assert rows == [str(version) for version in range(1, NEWEST + 1)]
 
 
-def test_every_release_leads_to_its_upgrade_notes() -> None:
-    """The changelog leaves what users must do to the upgrade notes, which have a section for each earlier release."""
+def test_every_release_leads_to_its_upgrade_steps() -> None:
+    """They are in its part of the changelog. Up to 0.12.0, they are in the upgrade notes."""
     _, *releases = re.split(r"^## ", _text("CHANGELOG.md"), flags=re.MULTILINE)
 
     assert len(releases) > 1
     for release, earlier in pairwise(releases):
-        assert f"(docs/operations/upgrade-notes.md#from-{earlier.split()[0].replace('.', '')})" in release
+        notes = f"(docs/operations/upgrade-notes.md#from-{earlier.split()[0].replace('.', '')})"
+        assert "\n### Upgrade steps\n" in release or notes in release
         assert "must do" not in release
