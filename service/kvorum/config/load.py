@@ -104,7 +104,7 @@ def _with_default_listen(settings: Settings) -> Settings:
     """Without ``listen``, a pod listens everywhere. Another node adds the loopback addresses at which it is called."""
     if "listen" in settings.deployment.model_fields_set:
         return settings
-    own = [host for host in settings.own_hosts if is_loopback(host) and host.lower() not in LOOPBACK]
+    own = [host for host in settings.own_hosts if is_loopback(host) and host.lower() not in ("localhost", "127.0.0.1")]
     listen = EVERYWHERE if settings.pod is not None else (*settings.deployment.listen, *own)
     deployment = settings.deployment.model_copy(update={"listen": listen})
     return settings.model_copy(update={"deployment": deployment, "is_listen_default": True})

@@ -30,6 +30,7 @@ def addresses(*hosts):
     [
         ({}, ("localhost",)),
         ({"text": 'replica_endpoints = ["127.0.0.2:9090"]'}, ("localhost", "127.0.0.2")),
+        ({"text": 'replica_endpoints = ["[::1]:9090"]'}, ("localhost", "::1")),  # no start without IPv6
         ({"environment": {"KVORUM_DISCOVERY__METHOD": "kubernetes", "POD_NAME": "kv-0", "POD_NAMESPACE": "a"}}, ("*",)),
         ({"text": 'listen = "localhost"'}, ("localhost",)),
         ({"text": 'listen = ["127.0.0.1", "[::1]"]'}, ("127.0.0.1", "::1")),
