@@ -15,7 +15,7 @@ from typing import Any, Final, NoReturn
 from kvorum.cli.byte_keys import STDIN
 from kvorum_client._api.notation import read_key, show_key
 
-__all__ = ["read_json", "read_key", "show_json", "show_key", "without_line_end"]
+__all__ = ["read_json", "read_key", "show_json", "show_key", "show_python", "without_line_end"]
 
 _LIKE_JSON: Final = re.compile(
     r"""
@@ -27,6 +27,9 @@ _LIKE_JSON: Final = re.compile(
 )
 """The beginning of what is meant as JSON."""
 
+_PYTHON: Final = "<python "
+"""The beginning of what `show_python` prints."""
+
 _QUOTED_MAX: Final = 200
 
 
@@ -35,8 +38,15 @@ def read_json(text: str) -> Any:
     Take a text for JSON if it is some, and else for a string.
 
     Raises:
-        ValueError: It begins like JSON and is none, or is a number or constant that would not come back as typed.
+        ValueError: It begins like JSON and is none, is a number or constant that would not come back as typed, or is
+            from `show_python`.
     """
+    if text.startswith(_PYTHON):
+        msg = (
+            f"{text[:40]!r} shows a value with a type that JSON lacks. To copy it, write values=bytes in the URLs of "
+            f"get and set. For the string, write {_as_string(text)}"
+        )
+        raise ValueError(msg)
     try:
         value = json.loads(text, parse_constant=_refuse)
     except (ValueError, RecursionError) as problem:
@@ -69,13 +79,19 @@ def without_line_end(text: str) -> str:
 
 def show_json(value: Any) -> str:
     """Inverse of `read_json`, on one line."""
-    if isinstance(value, str) and value.isprintable() and value != STDIN and not _LIKE_JSON.match(value):
+    is_plain = isinstance(value, str) and value.isprintable() and value != STDIN
+    if is_plain and not _LIKE_JSON.match(value) and not value.startswith(_PYTHON):
         try:
             json.loads(value, parse_constant=_refuse)
         except ValueError:
-            return value
+            return str(value)
     shown = json.dumps(value, ensure_ascii=False)
     return shown if shown.isprintable() else json.dumps(value)
+
+
+def show_python(value: Any) -> str:
+    """A value that JSON cannot hold, on one line. `read_json` refuses it."""
+    return f"{_PYTHON}{value!r}>"
 
 
 def _refuse(name: str) -> NoReturn:

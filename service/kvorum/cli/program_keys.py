@@ -13,7 +13,7 @@ from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from kvorum.cli.byte_keys import STDIN, Keys, read_stdin
-from kvorum.cli.notation import read_json, read_key, show_json, show_key, without_line_end
+from kvorum.cli.notation import read_json, read_key, show_json, show_key, show_python, without_line_end
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, for_json
@@ -121,20 +121,28 @@ class ProgramKeys(Keys):
         except ValueError as problem:
             self.cannot_show(f"key {show_key(key)}: {problem}")
             return {"error": str(problem)}
-        return {"value": jsonable(value) if self._values == "cbor" else value}
+        return {"value": value}
+
+    def of_job(self, job_id: str, stored: bytes) -> Any:
+        """A value for JSON and for tables; its bytes if it cannot be decoded."""
+        fields = self.decode(job_id, stored)
+        return (jsonable(fields) if self._values == "cbor" else fields).get("value", stored)
 
     def line(self, key: Key, fields: dict[str, Any]) -> bytes:
         """A key, and its value if there is one to show."""
         return show_key(key).encode() + (b"\t" + self._text(fields["value"]) if "value" in fields else b"")
 
     def _text(self, value: Any) -> bytes:
-        if isinstance(value, bytes):
-            return value
-        return (show_json(value) if self._as_json else str(value)).encode()
+        if not self._as_json:
+            return value if isinstance(value, bytes) else str(value).encode()
+        may_be_no_json = self._values == "cbor" or isinstance(value, float)  # other programs write NaN as JSON
+        return (show_python(value) if may_be_no_json and jsonable(value) != value else show_json(value)).encode()
 
     def document(self, key: Key, **value: Any) -> dict[str, Any]:
         """A key and its value for JSON; bytes as the other commands write them."""
-        if isinstance(value.get("value"), bytes):
+        if self._values == "cbor":
+            value = jsonable(value)
+        elif isinstance(value.get("value"), bytes):
             value = for_json(Encoding.TEXT, **value)
         return {"key": show_key(key)} | value
 

@@ -88,7 +88,7 @@ async def dead(
             if 0 < limit == len(letters):
                 note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
                 break
-            value = json.loads(job.value) if celery else keys.decode(job.id, job.value).get("value", job.value)
+            value = json.loads(job.value) if celery else keys.of_job(job.id, job.value)
             shown = for_json(Encoding.TEXT, value=value) if isinstance(value, bytes) else {"value": value}
             letters.append({"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error} | shown)
     if keys.target.json:

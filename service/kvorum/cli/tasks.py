@@ -75,7 +75,7 @@ def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
     shown["interruptions"] = [each._asdict() for each in info.interruptions]
     for name, stored in (("arguments", info.stored_arguments), ("result", info.stored_result)):
         if stored is not None:
-            value = keys.decode(info.id, stored).get("value", stored)
+            value = keys.of_job(info.id, stored)
             value = value[0] if name == "result" and isinstance(value, list) else value
             shown |= for_json(Encoding.TEXT, **{name: value}) if isinstance(value, bytes) else {name: value}
     return shown

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import json
+import math
+from datetime import date
+from decimal import Decimal
 
 import pytest
 from hypothesis import given
@@ -46,12 +49,29 @@ def test_piped_copy_has_the_same_value(codec, tmp_path):
     """A file of several lines keeps its last line break."""
     url = f"file:{tmp_path}?values={codec}"
     with kvorum.connect(url) as db:
-        for value in ("db.example", "", "-", " a ", "line\n", "two\nlines", "5", "1.10"):
+        for value in ("db.example", "", "-", " a ", "line\n", "two\nlines", "5", "1.10", "<python 1>"):
             db.set("old", value)
             assert run("set", "-u", url, "new", "-", stdin=run("get", "-u", url, "old").stdout_bytes).exit_code == 0
             assert db.get("new") == value
         run("set", "-u", url, "file", "-", stdin="a\nb\n")
         assert db.get("file") == "a\nb\n"
+
+
+@pytest.mark.slow
+def test_type_that_json_lacks_is_not_copied_as_a_string(tmp_path):
+    """What get and range print of it is refused, and the way that the refusal names keeps the value."""
+    url, raw = f"file:{tmp_path}?values=cbor", f"file:{tmp_path}?values=bytes"
+    with kvorum.connect(url) as db:
+        for value in (b"x", math.nan, {1: 2}, [{"on": date(2030, 1, 1)}], {1}, Decimal(1)):
+            db.set("old", value)
+            line = run("range", "-u", url).stdout.removeprefix("old\t")
+            assert line == run("get", "-u", url, "old").stdout == f"<python {value!r}>\n"
+            refused = run("set", "-u", url, "new", "-", stdin=line)
+            assert (refused.exit_code, "values=bytes" in refused.stderr, db.get("new")) == (2, True, None)
+            run("set", "-u", raw, "new", "-", stdin=run("get", "-u", raw, "old").stdout_bytes)
+            assert repr(db.get("new")) == repr(value)
+            db.delete("new")
+        assert json.loads(run("get", "-u", url, "old", "-o", "json").stdout)["value"] == "Decimal('1')"
 
 
 @pytest.mark.parametrize(
