@@ -11,18 +11,22 @@ _TOO_LARGE: Final = "counters and their amounts are signed integers of 64 bits, 
 _IF_JSON: Final = ". If it is an integer in JSON, db.increment(key, 0) makes it a counter"
 
 
-class NotACounterError(InvalidRequestError, TypeError):
-    """An increment found a value that is not an integer. Nothing was written."""
+class _CounterError(InvalidRequestError):
+    """An increment has failed."""
 
     key: Any = None
-    """After a failed commit: the key that holds this value, as `ConflictError.key` has it."""
+    """After a failed commit: the key of this increment, as `ConflictError.key` has it."""
 
     def __str__(self) -> str:
         text = super().__str__()
         return text if self.key is None else f"key {self.key!r}: {text}"
 
 
-class CounterOverflowError(InvalidRequestError):
+class NotACounterError(_CounterError, TypeError):
+    """An increment found a value that is not an integer. Nothing was written."""
+
+
+class CounterOverflowError(_CounterError):
     """An increment would overflow a signed 64-bit integer. Nothing was written."""
 
 

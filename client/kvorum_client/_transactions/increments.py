@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client._base.counters import _CounterError, incremented
 from kvorum_client._calls.batches import look_up, operation
-from kvorum_idl.values import INCREMENTS_MAX, counter_of
+from kvorum_idl.values import INCREMENTS_MAX
 
 if TYPE_CHECKING:
     from kvorum_client._calls.batches import Ask
@@ -21,8 +22,18 @@ def quieted(operations: list[Any]) -> list[Any]:
     return sent
 
 
-async def first_without_counter(ask: Ask, operations: list[Any]) -> bytes | None:
-    """The first incremented key of the default family that holds another value, if one still does."""
-    keys = [*dict.fromkeys(each.key for each in operations if each.type == "INCREMENT" and not each.column_family)]
-    found = zip(keys, await look_up(ask, keys, {"consistency": "read_index"}), strict=True)
-    return next((key for key, each in found if each.value is not None and counter_of(each.value) is None), None)
+async def first_failing(ask: Ask, operations: list[Any]) -> bytes | None:
+    """The key of the first increment in the default family that would fail, if one still would."""
+    own = [each for each in operations if not each.column_family]
+    keys = [*dict.fromkeys(each.key for each in own if each.type == "INCREMENT")]
+    found = await look_up(ask, keys, {"consistency": "read_index"})
+    values = {key: each.value for key, each in zip(keys, found, strict=True)}
+    for each in own:
+        if each.type in ("set", "SET_KEEP_TTL", "delete"):
+            values[each.key] = each.value
+        elif each.type == "INCREMENT":
+            try:
+                values[each.key] = incremented(values[each.key], each.value)
+            except _CounterError:
+                return bytes(each.key)
+    return None

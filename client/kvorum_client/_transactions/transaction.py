@@ -15,13 +15,13 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
-from kvorum_client._base.counters import _IF_JSON, NotACounterError, as_amount, incremented
+from kvorum_client._base.counters import _IF_JSON, NotACounterError, _CounterError, as_amount, incremented
 from kvorum_client._base.inline import on_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct, struct_type
-from kvorum_client._transactions.increments import first_without_counter, quieted
+from kvorum_client._transactions.increments import first_failing, quieted
 from kvorum_client._transactions.overlay import (
     DEFAULT_END,
     DEFAULT_FAMILY,
@@ -800,7 +800,9 @@ class Transaction:
             except KvorumError as problem:
                 if isinstance(problem, NotACounterError):
                     problem.args = (f"{problem}{_IF_JSON}",)
-                    problem.key = await first_without_counter(self._ask, self._operations)
+                if isinstance(problem, _CounterError):
+                    with contextlib.suppress(KvorumError):  # the error counts more than its key
+                        problem.key = await first_failing(self._ask, self._operations)
                 if self.on_failure is None or not await self.on_failure(problem):
                     raise
 

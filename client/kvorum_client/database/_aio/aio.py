@@ -7,7 +7,7 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from kvorum_client._base.counters import CounterOverflowError, NotACounterError
+from kvorum_client._base.counters import CounterOverflowError, _CounterError
 from kvorum_client._base.interrupts import pass_on, sheltered
 from kvorum_client._connections.tokens import Token
 from kvorum_client.database._aio import isolation
@@ -255,7 +255,7 @@ class AsyncDatabase:
         while True:
             try:
                 return await self.client.increment(packed, amount, **lifetime(ttl, None))
-            except (NotACounterError, CounterOverflowError) as problem:
+            except _CounterError as problem:
                 if isinstance(problem, CounterOverflowError) or not await make_counter(self.client, self.codec, packed):
                     problem.args = (f"key {key!r}: {problem}",)
                     raise
@@ -439,11 +439,11 @@ class AsyncDatabase:
 
         try:
             return await self.client.run(attempt, timeout_s=timeout_of(timeout))
-        except (ConflictError, NotACounterError) as problem:
+        except (ConflictError, _CounterError) as problem:
             self.name_conflict(problem)
             raise
 
-    def name_conflict(self, problem: ConflictError | NotACounterError) -> None:
+    def name_conflict(self, problem: ConflictError | _CounterError) -> None:
         """Decode the error's ``key`` from bytes to a key of this database, where that is possible."""
         if isinstance(problem.key, bytes):
             with contextlib.suppress(ValueError):  # a lock, or a key outside of this subspace

@@ -8,7 +8,7 @@ import os
 import sys
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from kvorum_client._base.counters import NotACounterError
+from kvorum_client._base.counters import _CounterError
 from kvorum_client._base.inline import next_of
 from kvorum_client._base.interrupts import is_interrupt, pass_on
 from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
@@ -396,7 +396,7 @@ class Database:
                     return result
                 transaction = AsyncTransaction(attempts.begin(), db.space, db.codec)
         except BaseException as problem:
-            if isinstance(problem, ConflictError | NotACounterError):
+            if isinstance(problem, ConflictError | _CounterError):
                 db.name_conflict(problem)
             thread.run(left())
             raise

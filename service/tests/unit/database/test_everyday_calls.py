@@ -198,6 +198,19 @@ def test_increment_returns_the_sum_and_keeps_the_first_ttl(db, once):
     assert dict(db.items()) == {"n": 9}
 
 
+def test_overflow_in_a_transaction_names_its_key(db):
+    """Earlier increments and writes of the transaction count."""
+    db.set_many({"reset": 2**63 - 1, "full": 2**63 - 2})
+
+    def count(tr):
+        tr.set("reset", 0)
+        for key in ("new", "reset", "full", "full"):
+            tr.increment(key)
+
+    with pytest.raises(kvorum.CounterOverflowError, match=r"^key 'full': "):
+        db.run(count)
+
+
 def test_ttl_is_read_changed_and_kept(db, call, once):
     """Without the value."""
     assert (once(db.ttl, "k"), db.expire("k", 5), db.persist("k")) == (None, False, False)
