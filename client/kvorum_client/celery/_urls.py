@@ -29,17 +29,28 @@ def checked(url: str | None, **tls_settings: object) -> str:
     Raises:
         ValueError: The URL cannot be understood, or lacks the TLS that one of Celery's ``tls_settings`` asks for.
     """
+    is_given = bool(url)
     url = re.sub(r"^kvorums?\+", "", url or os.environ.get("KVORUM_URL", ""))
     if ";" in url:
         raise ValueError(_ONE_URL)
     if url.startswith("file:") and not re.search(r"[?&](own|exclusive)=", url):
         url += "&own=false" if "?" in url else "?own=false"  # a busy task would hold up all the other processes
-    _name(url)
+    _must_be_understood(url, is_setting=is_given)
     for name, value in tls_settings.items():
         if value and url.lower().startswith("kvorum://"):
             msg = f"{name} asks for TLS, but kvorum:// has none: write kvorums://, or remove {name}"
             raise ValueError(msg)
     return url
+
+
+def _must_be_understood(url: str, *, is_setting: bool) -> None:
+    """The URLs that a refusal offers must suit their place. Only KVORUM_URL takes them without a prefix."""
+    try:
+        _name(url)
+    except ValueError as problem:
+        if is_setting:
+            problem.args = (re.sub(r" (file|memory):(//)?", r" kvorum+\1://", str(problem)),)
+        raise
 
 
 def broker_url(client: Any) -> str:

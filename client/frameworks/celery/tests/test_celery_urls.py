@@ -83,6 +83,20 @@ def test_misspelt_url_is_refused(url):
         _urls.broker_url(application(url).connection())
 
 
+def test_refusal_offers_urls_that_suit_the_settings(tmp_path, monkeypatch):
+    """Without the prefix, file:// is Celery's own back end. KVORUM_URL takes no prefix."""
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(ValueError, match=r"kvorum\+file:///var/lib/shop or kvorum\+file://\./app-data") as refusal:
+        _urls.broker_url(application("kvorum+file://var/x").connection())
+    offered = str(refusal.value).rpartition(" ")[2]
+    assert offered == f"kvorum+file://{tmp_path}/var/x?own=false"
+    assert isinstance(application(offered).backend, Backend)
+
+    monkeypatch.setenv("KVORUM_URL", "file://var/x")
+    with pytest.raises(ValueError, match="open it as file:///"):
+        _urls.checked(None)
+
+
 @pytest.mark.parametrize(
     ("url", "advice"),
     [

@@ -137,7 +137,7 @@ class JsonCodec:
 
 
 def check_dict_keys(value: Any) -> None:
-    """Refuse the keys of which JSON would make strings, at any depth. The value must not contain itself."""
+    """Refuse keys that are no strings, at any depth. The value must not contain itself."""
     left = [value]
     while left:
         item = left.pop()
@@ -147,7 +147,7 @@ def check_dict_keys(value: Any) -> None:
             left += item.values()
             for key in item:
                 if not isinstance(key, str):
-                    msg = f"a dict has the key {key!r}, which JSON would return as a string: use strings as keys"
+                    msg = f"a dict has the key {key!r}, which JSON would not return: use strings as keys"
                     raise TypeError(msg)
 
 

@@ -681,8 +681,8 @@ def _expiry(expires: Any) -> datetime | float:
 
 
 def _meta(meta: dict[str, Any]) -> Any:
-    packed = _short("meta", json.dumps(meta).encode())
-    check_dict_keys(meta)
+    packed = _short("meta", json.dumps(meta, skipkeys=True).encode())
+    check_dict_keys(meta)  # also refuses the skipped ones
     return json.loads(packed)
 
 

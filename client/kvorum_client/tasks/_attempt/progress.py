@@ -73,8 +73,8 @@ def note(record: Record, fields: Record) -> None:
 
 def _encoded(value: Any) -> bytes:
     try:
-        stored = json.dumps(value, allow_nan=False, ensure_ascii=False).encode(errors="backslashreplace")
-        check_dict_keys(value)
+        stored = json.dumps(value, allow_nan=False, ensure_ascii=False, skipkeys=True).encode(errors="backslashreplace")
+        check_dict_keys(value)  # also refuses the skipped ones
     except (TypeError, ValueError, RuntimeError) as problem:  # the last: too deep, or changed by another thread
         msg = f"a job's progress must be JSON: {problem}"
         raise (TypeError if isinstance(problem, TypeError) else ValueError)(msg) from None
