@@ -170,3 +170,10 @@ def test_back_end_that_opens_later_tells_of_a_wrong_url_at_once(caplog):
     Connection("redis://:Xq7@h/0", pinned=False)
     assert "will fail at its first call: this is a URL of Redis" in caplog.text
     assert "Xq7" not in caplog.text
+
+
+@pytest.mark.parametrize("query", ["values=json&values=cbor", "values=str&timeout=5&%76alues=str"])
+def test_repeated_option_is_refused(query):
+    """Neither of the two wins."""
+    with pytest.raises(ValueError, match="values stands twice"):
+        parse(f"kvorum://a/app?{query}")

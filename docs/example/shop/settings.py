@@ -31,7 +31,9 @@ AUTHENTICATION_BACKENDS = ["shop.logins.AnyName"]
 # --- kvorum ---
 
 KVORUM_URL = os.environ["KVORUM_URL"]
-KVORUM = KVORUM_URL + ("&" if "?" in KVORUM_URL else "?") + "timeout=3"  # how long a page waits in an outage
+KVORUM = KVORUM_URL
+if "timeout=" not in KVORUM:
+    KVORUM += ("&" if "?" in KVORUM else "?") + "timeout=3"  # how long a page waits in an outage
 
 CELERY_BROKER_URL = KVORUM_URL
 CELERY_RESULT_BACKEND = CELERY_BROKER_URL

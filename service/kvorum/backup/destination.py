@@ -20,6 +20,7 @@ from kvorum.backup.names import backups_in, name_of
 from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
 from kvorum.config.text import directory_slip
+from kvorum_idl._variables import has_variable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -55,10 +56,13 @@ def refuse_if_encrypted(folder: Folder) -> None:
         raise PlainFileError(message)
 
 
-def _refuse_slip(folder: Folder) -> None:
-    """Nobody would look for backups in a directory such as ``$BACKUPS``."""
+def _refuse_slip(folder: Folder, name: str) -> None:
+    """Nobody would look for backups in a place such as ``$BACKUPS``."""
     if isinstance(folder, Directory) and (slip := directory_slip(str(folder.path))):
         raise PlaceError(slip)
+    if has_variable(name if isinstance(folder, Directory) else folder.show(name)):
+        message = f"{folder.show(name)} has a variable that was not replaced: write its value, or choose another name"
+        raise PlaceError(message)
 
 
 class Destination:
@@ -92,7 +96,7 @@ class Destination:
         """In the folder; empty if each backup gets its own."""
         if place != PIPE:
             self.folder, self.name = locate(place, cloud_credentials=cloud_credentials, environment=environment)
-            _refuse_slip(self.folder)
+            _refuse_slip(self.folder, self.name)
         if self.name.endswith(".age") and not self.recipients:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)

@@ -1,17 +1,21 @@
-"""Refuses a command line that would not do what it says: with an empty value, or with ``-h`` among other words."""
+"""Refuses a command that would not do what it says: an empty value, a misspelt variable, ``-h`` among other words."""
 
 from __future__ import annotations
 
 import os
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cli.output import usage_error
+from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
 _DATA: Final = frozenset({"key", "value", "begin", "command", "ids"})
 """The arguments for which the empty text is a text like any other."""
+_TO_CHECK: Final = re.compile(r"(?!KVORUM_TLS__(CA|CERT|KEY)_FILE$)(?i:.*KVORUM_.*(__|TLS|(CA|CERT|KEY)_FILE))")
+"""The variables that may be meant as a file of TLS. The three right ones need no check, whose import is slow."""
 
 
 def refuse_hidden_help(words: Sequence[str], typed: Mapping[str, Any]) -> None:
@@ -38,3 +42,14 @@ def refuse_empty_variable(name: str) -> None:
     """For a variable whose absence means another database, or no encryption."""
     if not os.environ.get(name, name).strip():
         usage_error(f"{name} is empty. Give it a value, or unset it")
+
+
+def refuse_unknown_variables() -> None:
+    """As a node does. Without its CA, a command would connect in plain text."""
+    if doubtful := {name: text for name, text in os.environ.items() if _TO_CHECK.match(name)}:
+        from kvorum.config.sources import read_environment
+
+        try:
+            read_environment(doubtful)
+        except StartupError as problem:
+            usage_error(str(problem))

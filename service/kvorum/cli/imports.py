@@ -16,7 +16,7 @@ from kvorum.cli.exports import HERE, PIPE, URL_HELP, opened, path_of, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
-from kvorum.config.text import UNEXPANDED
+from kvorum.config.text import is_unexpanded
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client._api.inspection import Inspector
@@ -82,7 +82,7 @@ def _must_be_names(subspace: str) -> None:
     if not path_of(subspace):
         usage_error(f"--subspace {subspace} has no name. Write one, or leave the option out")
     for name in path_of(subspace):
-        if name in {".", ".."} or UNEXPANDED.search(name):
+        if name in {".", ".."} or is_unexpanded(name):
             usage_error(
                 f"--subspace would make a subspace named {name!r}. Write names such as shop/eu, or {HERE} alone for "
                 "the path of the URL. If you mean this name, write it with escapes in the path of a cluster's URL"

@@ -100,6 +100,8 @@ def lock(
     The command finds its fencing token in KVORUM_LOCK_TOKEN. If the lock is lost, the command and its children are
     stopped.
     """
+    if not command[0]:
+        usage_error(f"the command after -- is empty: {FORM}")
     try:
         key = read_key(name)
     except ValueError as problem:

@@ -12,12 +12,12 @@ from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
 from kvorum.cli.members import SILENT_S
 from kvorum.cli.nodes import Asked, newest_view, without_leader
+from kvorum.cli.one_cluster import different_clusters
 from kvorum.cli.output import console, print_json, show_behind
 from kvorum.cli.status_pages import (
     access,
     access_lines,
     cluster_version,
-    different_clusters,
     find_placement,
     read_consistency,
     read_pages,

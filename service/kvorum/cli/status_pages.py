@@ -5,9 +5,10 @@ from __future__ import annotations
 import asyncio
 import json
 from http.client import HTTPConnection, HTTPException
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any
 
 from kvorum.admin.client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
+from kvorum.cli.one_cluster import PAGE_TIMEOUT_S, different_clusters
 from kvorum.observe._placement import best_informed
 from kvorum_client import KvorumError
 
@@ -16,8 +17,6 @@ if TYPE_CHECKING:
 
     from kvorum.cli.nodes import Node
     from kvorum.observe._placement import Placement
-
-PAGE_TIMEOUT_S: Final = 3.0
 
 
 def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection, dict[str, Any]]:
@@ -68,19 +67,6 @@ async def read_pages(nodes: Iterable[Node]) -> dict[str, dict[str, Any]]:
     nodes = list(nodes)
     pages = await asyncio.gather(*(asyncio.to_thread(read, node) for node in nodes))
     return {node.endpoint: page for node, page in zip(nodes, pages, strict=True) if page}
-
-
-def different_clusters(pages: Mapping[str, Mapping[str, Any]]) -> str | None:
-    """A message if the nodes belong to more than one cluster; a node without data belongs to none."""
-    clusters: dict[str, list[str]] = {}
-    for endpoint, page in pages.items():
-        if page.get("cluster_id"):
-            clusters.setdefault(str(page["cluster_id"]), []).append(endpoint)
-    if len(clusters) < 2:
-        return None
-    parts = "; ".join(f"{', '.join(endpoints)} to {cluster}" for cluster, endpoints in clusters.items())
-    causes = "Was a snapshot restored on more than one node? Behind a tunnel, a member's address may lead elsewhere"
-    return f"these nodes belong to different clusters: {parts}. {causes}"
 
 
 def must_be_one_cluster(pages: Mapping[str, Mapping[str, Any]]) -> None:

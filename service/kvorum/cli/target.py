@@ -12,10 +12,10 @@ import typer
 
 from kvorum.admin.client import AdminClient
 from kvorum.cli._times import as_time
-from kvorum.cli._typed_words import refuse_empty_variable
+from kvorum.cli._typed_words import refuse_empty_variable, refuse_unknown_variables
 from kvorum.cli.declare import Shared, option
 from kvorum.cli.http_ports import http_endpoints
-from kvorum.cli.one_cluster import must_name_one_cluster
+from kvorum.cli.one_cluster import must_name_one_cluster, must_serve_one_cluster
 from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
 from kvorum.config.text import clean_path
 from kvorum_client import KvorumClient, Tls, Token
@@ -50,6 +50,7 @@ class Target:
     @classmethod
     def of(cls, context: typer.Context, url: str | None = None, **options: Any) -> Target:
         """A flag wins over every variable. A URL wins over the variables of certificates and tokens."""
+        refuse_unknown_variables()
         typed = {name for name in context.params if _source(context, name) == "COMMANDLINE"}
         options["is_timeout_given"] = "timeout" in typed
         source = _chosen_source(context, typed)
@@ -101,7 +102,9 @@ class Target:
 
     def admin(self, timeout_s: float, https: list[str] | None = None) -> AdminClient:
         """A client of the nodes' HTTP ports, or of some of them."""
-        if not https:
+        if not https and self.http_endpoints:
+            must_serve_one_cluster(read_endpoints(self.http_endpoints), self.tls)
+        elif not https:
             must_name_one_cluster(read_endpoints(self.endpoints), self.tls)
         https = https or http_endpoints(self.endpoints, self.http_endpoints)
         return AdminClient(https, timeout_s, self.tls, self.token)

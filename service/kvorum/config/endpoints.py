@@ -23,8 +23,7 @@ def split_endpoint(text: str) -> tuple[str, int]:
     if host.startswith("[") and host.endswith("]"):
         host = host[1:-1]
     elif ":" in host:
-        msg = "an IPv6 address stands in brackets: [::1]:9090"
-        raise ValueError(msg)
+        raise ValueError(_advice_on_colons(host))
     if not colon or not host or not port.isascii() or not port.isdigit():
         msg = "must be host:port, for example localhost:9090"
         raise ValueError(msg)
@@ -35,6 +34,12 @@ def split_endpoint(text: str) -> tuple[str, int]:
         msg = "its host is neither a name nor an address"
         raise ValueError(msg)
     return host, int(port)
+
+
+def _advice_on_colons(host: str) -> str:
+    if re.fullmatch(r"[\dA-Fa-f:.\[\]]+(%\w+)?", host):
+        return "an IPv6 address stands in brackets: [::1]:9090"
+    return 'must be one host:port; in a list, each has quotes of its own: ["a:9090", "b:9090"]'
 
 
 def listen_host(text: str) -> str:

@@ -8,14 +8,13 @@ import re
 from pathlib import PurePath
 from typing import Final
 
+from kvorum_idl._variables import has_variable
+
 _BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
 _VALUE: Final = re.compile(
     rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""",
     re.DOTALL,
 )
-
-UNEXPANDED: Final = re.compile(r"^[~\s]|\$[{(A-Za-z_]|\s$")
-"""What a shell would have replaced or dropped in a path."""
 
 
 def clean(value: str) -> str:
@@ -33,14 +32,18 @@ def clean_path(value: str) -> str:
     return value if is_meant else clean(value)
 
 
+def is_unexpanded(name: str) -> bool:
+    """Whether a shell would have replaced or dropped a part of this path or name."""
+    return has_variable(name) or name.startswith("~") or name != name.strip()
+
+
 def directory_slip(path: str) -> str | None:
     """Why no directory of this name is made, if the name is a slip. One that exists may hold the data."""
-    found = UNEXPANDED.search(path)
-    if not found or os.path.isdir(path):  # noqa: PTH112 - never raises
+    if not is_unexpanded(path) or os.path.isdir(path):  # noqa: PTH112 - never raises
         return None
     return (
-        f'"{path}" would make a directory with {found[0][0]!r} in its name. Write the whole path, '
-        "without variables or spaces around it. If you mean this name, create the directory first"
+        f'"{path}" would make a directory of exactly this name. Write the whole path, '
+        "without ~, variables or spaces around it. If you mean this name, create the directory first"
     )
 
 

@@ -17,11 +17,16 @@ def test_commands_refuse_and_name_the_nodes(tmp_path):
             cluster.start()
             cluster.leader()
         endpoints, backup = [*one.endpoints, *other.endpoints], tmp_path / "backup.snapshot"
+        https = [cluster.nodes[0].http_endpoint for cluster in (one, other)]
         for command in (["snapshot", "save", str(backup)], ["member", "list"], ["access", "open"]):
             refused = kvorum(*command, "--endpoints", ",".join(endpoints))
             assert refused.returncode == 4, refused.stderr
             assert all(each in refused.stderr for each in ("different clusters", *endpoints))
+            refused = kvorum(*command, "--http-endpoints", ",".join(https))
+            assert refused.returncode == 4, refused.stderr
+            assert all(each in refused.stderr for each in ("different clusters", *https))
         assert not backup.exists()
 
         one.stop()
         assert kvorum("member", "list", "--endpoints", ",".join(endpoints)).returncode == 0
+        assert kvorum("member", "list", "--http-endpoints", ",".join(https)).returncode == 0

@@ -247,8 +247,14 @@ def _parts(url: str) -> SplitResult:
 
 def _options(query: str) -> dict[str, str]:
     """Stray characters are dropped before escapes are read: what is escaped belongs to the value."""
-    pairs = (pair.partition("=") for pair in query.split("&") if pair.strip())
-    return {unquote_plus(clean(name)): unquote_plus(clean(text)) for name, _, text in pairs}
+    options: dict[str, str] = {}
+    for pair in filter(str.strip, query.split("&")):
+        name, _, text = (unquote_plus(clean(part)) for part in pair.partition("="))
+        if name in options and name in OPTIONS:
+            msg = f"{name} stands twice in the URL: give it once"
+            raise ValueError(msg)
+        options[name] = text
+    return options
 
 
 def _directory(text: str, url: str) -> str:

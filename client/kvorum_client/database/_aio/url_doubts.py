@@ -9,20 +9,20 @@ from typing import Final
 from urllib.parse import SplitResult, quote, unquote
 
 from kvorum_client._base.hiding import MASK
+from kvorum_idl._variables import has_variable
 
 ONE_URL: Final = "Give one URL, with commas between its hosts and the options last: kvorum://host1,host2/app?timeout=5"
 
 _ANOTHER_URL: Final = re.compile(r"\w://|[\s,;|]['\"]?(?:kvorums?\+)?(?:file|memory):", re.IGNORECASE)
 
-_VARIABLE: Final = {"a variable that was not replaced": r"\$[{(A-Za-z_]|\{.*\}|<.*>|%\(|%[A-Z_]\w+%(?![\dA-Fa-f]{2})"}
-_IN_SUBSPACE: Final = _VARIABLE | {
+_IN_SUBSPACE: Final = {
     "a ';' or a like separator": r"[;|\\\uff0c\uff1b\uff1f\u3001]",
     "a space before a host": r"\s(?:[\w-]+\.\w|localhost|[a-zA-Z]{2,}-?\d+(?:/|$))",
     "a space before a host and the same path": r"^(/.+?)/?\s+[^/]+\1/?$",
     "a port": r":\d{4,5}(?:/|$)",
     "a '.' or '..', which is a name like any other": r"/\.\.?(?:/|$)",
 }
-_IN_DIRECTORY: Final = _VARIABLE | {
+_IN_DIRECTORY: Final = {
     "a ';', or a ',' at its end": ";|,$",
     "an option without a '?'": r"[&,\s](?:timeout|values|own|exclusive)=",
     "an escaped slash": "%2[Ff]",
@@ -64,6 +64,8 @@ def _cause(url: str, path: str, patterns: dict[str, str]) -> str | None:
         return "a second URL in it"
     if re.match(r"[^#]*[^#\s]#", url):
         return "a '#', which ends a URL; in a name, write %23"
+    if has_variable(path):
+        return "a variable that was not replaced"
     return next((cause for cause, pattern in patterns.items() if re.search(pattern, path)), None)
 
 

@@ -15,8 +15,9 @@ from kvorum.admin.client import AdminClient, AdminError
 from kvorum.cli.commands import app
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.nodes import Node as Asked
+from kvorum.cli.one_cluster import different_clusters
 from kvorum.cli.output import show_behind
-from kvorum.cli.status_pages import different_clusters, read_pages
+from kvorum.cli.status_pages import read_pages
 from kvorum.observe.obstacles import reasons
 from kvorum_client import UnavailableError
 

@@ -10,6 +10,7 @@ from typer.testing import CliRunner
 
 import kvorum
 from kvorum.backup.destination import Destination
+from kvorum.backup.folders import PlaceError
 from kvorum.cli.commands import app
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.target import Target
@@ -71,6 +72,7 @@ def test_every_option_of_every_command_refuses_an_empty_value(capsys):
         ("delete --range '' z", "--range is empty"),
         ("space --url kvorum+", "an empty one"),
         ("import f --url memory: --subspace /", "has no name"),
+        ("lock n -- ''", "the command after -- is empty"),
     ],
 )
 def test_empty_place_is_refused(line, said):
@@ -187,7 +189,7 @@ def test_certificate_is_not_dropped_for_a_plain_connection(nodes, target_of):
 
 
 @pytest.mark.parametrize("command", ["snapshot save", "archive"])
-@pytest.mark.parametrize("place", ["$BACKUPS/", "old/${APP}/", "~/backups/", " backups/"])
+@pytest.mark.parametrize("place", ["$BACKUPS/", "old/${APP}/", "%DATA%/x/", "{app}/", "~/backups/", " backups/"])
 def test_backups_go_to_no_directory_that_a_shell_should_have_expanded(command, place, tmp_path, monkeypatch):
     """Nobody would look for them there. A directory that exists may have backups already."""
     monkeypatch.chdir(tmp_path)
@@ -196,3 +198,25 @@ def test_backups_go_to_no_directory_that_a_shell_should_have_expanded(command, p
     assert not [*tmp_path.iterdir()]
     (tmp_path / place).mkdir(parents=True)
     assert Destination(place).folder.path.resolve() == tmp_path / place
+
+
+@pytest.mark.parametrize("place", ["s3://b/$ENV/", "s3://b/%ENV%/daily/", "s3://b/a/${DAY}.zst", "shop-$(date).zst"])
+def test_backups_get_no_prefix_or_name_with_a_variable(place):
+    """All environments, or all days, would share it. The store is not asked."""
+    with pytest.raises(PlaceError, match="a variable that was not replaced"):
+        Destination(place, environment={"AWS_ACCESS_KEY_ID": "a", "AWS_SECRET_ACCESS_KEY": "b"})
+
+
+@pytest.mark.parametrize("line", ["set a b -e 127.0.0.1:1", "access open -u kvorums://127.0.0.1:1"])
+@pytest.mark.parametrize(
+    "name", ["KVORUM_TLS__CAFILE", "KVORUM_TSL__CA_FILE", "KVORUM_TLS_CA_FILE", "KVORUM_CA_FILE", "kvorum_tls__ca_file"]
+)
+def test_misspelt_variable_is_refused(line, name, target_of):
+    """The command would connect in plain text, or trust other CAs."""
+    assert f"unknown environment variable {name}" in target_of(line, **{name: "ca.crt"})
+
+
+def test_command_runs_among_the_variables_of_a_node_and_a_program(target_of):
+    """As in a pod, where Kubernetes adds those of a Service called kvorum-tls."""
+    others = {"KVORUM_HTTP__PORT": "80", "KVORUM_TLS_SERVICE_HOST": "10.0.0.1", "KVORUM_LOG_LEVEL": "debug"}
+    assert target_of("status", KVORUM_TLS__CA_FILE="/ca", **others).tls.ca_file == "/ca"

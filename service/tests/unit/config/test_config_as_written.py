@@ -87,7 +87,7 @@ def test_directory_that_an_earlier_release_made_stays_in_use(said, meant, tmp_pa
 
 
 @pytest.mark.parametrize(
-    "path", ["$DATA/kvorum", "/srv/${APP}", "$(ROOT)/data", "data ", " /data", "~nobody-here/data"]
+    "path", ["$DATA/kvorum", "/srv/${APP}", "$(ROOT)/data", "%DATA%/x", "data ", " /data", "~nobody-here/data"]
 )
 def test_path_that_no_shell_has_expanded_is_refused(path, tmp_path):
     """The data would go below the working directory. A directory of that name may hold it already."""
@@ -124,3 +124,13 @@ def test_path_in_a_directory_that_looks_like_a_comment_is_kept():
 
     assert settings.database.base_path == "team #2/new/data"
     assert (settings.tls.cert_file, settings.tls.key_file) == ("team #2/cert.pem", "team/key.pem")
+
+
+@pytest.mark.parametrize(
+    ("entry", "advice"),
+    [("a:1,b:2", "quotes of its own"), ("a:1 b:2", "quotes of its own"), ("fe80::1:9090", "IPv6 address")],
+)
+def test_entry_with_several_colons_gets_the_advice_that_fits(entry, advice):
+    """Two endpoints in one pair of quotes are no IPv6 address."""
+    with pytest.raises(StartupError, match=advice):
+        load(f'[deployment]\nreplica_endpoints = ["{entry}"]')
