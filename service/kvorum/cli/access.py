@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Annotated, Any, Final
 from urllib.parse import unquote
 
@@ -12,9 +13,12 @@ import typer
 
 from kvorum.admin.client import AdminError
 from kvorum.cli.declare import command
-from kvorum.cli.http_ports import end
-from kvorum.cli.output import note, print_json, usage_error
+from kvorum.cli.http_ports import end, http_endpoints
+from kvorum.cli.nodes import Asked
+from kvorum.cli.one_cluster import different_clusters, pages_at
+from kvorum.cli.output import fail, note, print_json, usage_error
 from kvorum.cli.target import Target, cluster
+from kvorum.config.exposure import UNPROVEN_PEERS
 from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.database._aio.url import split, stray_in
@@ -76,7 +80,22 @@ def close(target: Target) -> None:
 
     If there is no administrator yet, the command creates the user admin and prints its token.
     """
+    pages = sorted(_pages_of_members(target).items())
+    if stopping := [f"node {node_id}" for node_id, page in pages if page.get("access", {}).get("may_close") is False]:
+        fail(f"the cluster stays open, because {', '.join(stopping)} would stop: {UNPROVEN_PEERS}")
     _change(target, "access/close", "OK: closed")
+
+
+def _pages_of_members(target: Target) -> dict[int, Mapping[str, Any]]:
+    """The status pages of the given nodes, and of the other members at their default HTTP ports, by node id."""
+    given = pages_at(http_endpoints(target.endpoints, target.http_endpoints), target.tls)
+    if not given or different_clusters(given):
+        return {}  # the change is refused for that
+    view = max(given.values(), key=lambda page: page.get("applied_index", 0))
+    ids = {page.get("node_id") for page in given.values()}
+    others = [member["client_endpoint"] for member in view.get("members", ()) if member["node_id"] not in ids]
+    pages = given | pages_at(Asked(replace(target, http_endpoints=None)).https(*others), target.tls)
+    return {page.get("node_id", 0): page for page in pages.values() if page.get("cluster_id") == view.get("cluster_id")}
 
 
 @command("access open", cluster())

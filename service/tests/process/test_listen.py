@@ -4,7 +4,9 @@ import contextlib
 import ipaddress
 import socket
 
-from kvorum.admin.client import NodeConnection
+import pytest
+
+from kvorum.admin.client import AdminClient, AdminError, NodeConnection
 from kvorum.testing import LocalCluster, find_free_ports, wait_for
 from kvorum.testing.cluster import NodeProcess
 from tests.process.procfs import listening
@@ -51,6 +53,8 @@ def test_cluster_without_a_ca_is_closed_beyond_loopback_only_on_request(tmp_path
         refused = kvorum("access", "close", "-e", node.endpoint)
         assert refused.returncode != 0
         assert "the cluster stays open" in refused.stderr
+        with pytest.raises(AdminError, match="the cluster stays open"):
+            AdminClient([node.http_endpoint], 60).post("/admin/access/close", {})
         node.stop()
 
         node.environment["KVORUM_TLS__PEERS"] = "accept"
@@ -62,6 +66,22 @@ def test_cluster_without_a_ca_is_closed_beyond_loopback_only_on_request(tmp_path
         node.start("--listen", "*")
         assert node.wait() == 1
         assert 'write [tls] peers = "accept"' in node.text
+
+
+def test_closing_through_one_node_stops_no_other(tmp_path):
+    """The command names the members whose settings do not allow a closed cluster."""
+    with LocalCluster(tmp_path, size=3) as cluster:
+        first = cluster.nodes[0]
+        first.environment["KVORUM_TLS__PEERS"] = "accept"
+        for node in cluster.nodes:
+            node.environment["KVORUM_DEPLOYMENT__LISTEN"] = "*"
+        cluster.start()
+        cluster.leader()
+        wait_for(lambda: all(node.ready() for node in cluster.nodes), "ready nodes", cluster.nodes)
+        for through in (["-e", first.endpoint], ["--http-endpoints", first.http_endpoint]):
+            refused = kvorum("access", "close", *through)
+            assert (refused.returncode, "node 1, node 2 would stop" in refused.stderr) == (1, True), refused.stderr
+        assert kvorum("access", "show", "-e", first.endpoint).stdout.startswith("open")
 
 
 def test_command_is_not_led_to_a_node_that_has_its_port_on_another_address(tmp_path):

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.config.exposure import takes_unproven_peers
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.kubernetes.ca_copies import CaCopies
 from kvorum.kubernetes.credentials import CredentialsApi, Follower
@@ -44,6 +45,7 @@ class DeclaredAccess(Follower):
         super().__init__(None)
         self._file = None if settings.access.file is None else Path(settings.access.file)
         self._form_closed = settings.cluster.form_closed
+        self._may_close = not takes_unproven_peers(settings)
         self._administration = administration
         self._leads = leads
         self._applied: tuple[Declared, list[str]] | None = None
@@ -67,7 +69,12 @@ class DeclaredAccess(Follower):
         """For ``/status``; `closed` is None while this node cannot know it."""
         closed = self._administration.closed()
         known = closed or self._administration.is_current()
-        return {"closed": closed if known else None, "closed_wanted": self._wants_closed(), "problems": self._all()}
+        return {
+            "closed": closed if known else None,
+            "closed_wanted": self._wants_closed(),
+            "may_close": self._may_close,
+            "problems": self._all(),
+        }
 
     def metrics(self) -> Iterable[Metric]:
         """The same for Prometheus."""
