@@ -11,8 +11,8 @@ _TOO_LARGE: Final = "counters and their amounts are signed integers of 64 bits, 
 _IF_JSON: Final = ". If it is an integer in JSON, db.increment(key, 0) makes it a counter"
 
 
-class _CounterError(InvalidRequestError):
-    """An increment has failed."""
+class _CounterError(Exception):
+    """What the two errors of an increment share."""
 
     key: Any = None
     """After a failed commit: the key of this increment, as `ConflictError.key` has it."""
@@ -22,11 +22,11 @@ class _CounterError(InvalidRequestError):
         return text if self.key is None else f"key {self.key!r}: {text}"
 
 
-class NotACounterError(_CounterError, TypeError):
+class NotACounterError(InvalidRequestError, _CounterError, TypeError):
     """An increment found a value that is not an integer. Nothing was written."""
 
 
-class CounterOverflowError(_CounterError):
+class CounterOverflowError(InvalidRequestError, _CounterError):
     """An increment would overflow a signed 64-bit integer. Nothing was written."""
 
 
