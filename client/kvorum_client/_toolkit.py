@@ -44,6 +44,7 @@ __all__ = [
     "check_dict_keys",
     "hide_secrets",
     "isolation",
+    "joined_functions_ended",
     "keep_former_paths",
     "load_idl",
     "log_thread",
@@ -102,3 +103,8 @@ def transaction_beside(tr: Transaction) -> Transaction:
 def writes_in(tr: Transaction, spans: list[tuple[bytes, bytes]]) -> list[tuple[bytes, Any]]:
     """The keys that a transaction sets in these ranges, with their values; and those that it deletes, with None."""
     return [pair for span in spans for pair in tr._overlay.between("default", *span)]  # noqa: SLF001 - of this package
+
+
+async def joined_functions_ended(transaction: Transaction) -> None:
+    """Wait for the joined functions that other tasks or threads are still running."""
+    await transaction._await_steps()  # noqa: SLF001 - of this package

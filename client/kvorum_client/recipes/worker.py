@@ -8,7 +8,7 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kvorum_client._toolkit import PAUSE_S_MAX, Outage, log_thread, outlasted  # noqa: F401 - 0.5.0 had PAUSE_S_MAX here
+from kvorum_client._toolkit import PAUSE_S_MAX, Outage, joined_functions_ended, log_thread, outlasted  # noqa: F401 - 0.5.0 had PAUSE_S_MAX here
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.jobs import BLOCKED, LAPSED, JobLostError
 from kvorum_client.recipes.stop import watch_task
@@ -102,7 +102,7 @@ class Worker:
                 text = "queue %r: job %s has failed without its handler's writes; to keep them, give tr to fail"
                 log.warning(text, self._name, job.id)
         self._in_handler = False
-        await tr.client._await_steps()  # noqa: SLF001 - a joined function that still runs may end the job itself
+        await joined_functions_ended(tr.client)  # a joined function that still runs may end the job itself
         if claim.failed:
             tr.cancel()
         else:

@@ -25,11 +25,11 @@ async def purge(
     every: Annotated[bool, typer.Option("--all", help="Delete all results, also those without a date.")] = False,
     global_keyprefix: Annotated[
         str | None,
-        typer.Option(
-            metavar="PREFIX",
-            help="Only the results of this global_keyprefix; '' means those without one. Default: all prefixes.",
-        ),
+        typer.Option(metavar="PREFIX", help="The results of this global_keyprefix. Default: those without one."),
     ] = None,
+    all_prefixes: Annotated[
+        bool, typer.Option("--all-prefixes", help="The results of every global_keyprefix.")
+    ] = False,
 ) -> None:
     """
     Delete Celery's results before they expire. The URL is that of the result back end.
@@ -42,14 +42,15 @@ async def purge(
     """
     if (older_than is not None) == every:
         usage_error("give --older-than AGE, or --all")
+    if all_prefixes and global_keyprefix:
+        usage_error("give --global-keyprefix PREFIX or --all-prefixes, not both")
     before = None if older_than is None else wall() - _seconds(older_than)
     keys.target.must_exist()
     async with keys.database() as db:
-        purged = await _old_results.purge(db, before, global_keyprefix)
+        purged = await _old_results.purge(db, before, None if all_prefixes else global_keyprefix or "")
     if not any(purged):
-        which = "" if global_keyprefix is None else " with this global_keyprefix"
-        hint = "its path must be that of result_backend, without any global_keyprefix"
-        note(f"there is no result of Celery{which} at this URL; {hint}")
+        hint = "its path must be that of result_backend. Give a global_keyprefix as --global-keyprefix, not in the path"
+        note(f"no result of Celery was found at this URL; {hint}")
     kept = f"; kept {purged.newer:,} newer ones, and {purged.undated:,} without a date" if older_than else ""
     keys.target.print(f"{purged.deleted:,} deleted{kept}", purged._asdict())
 

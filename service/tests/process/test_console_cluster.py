@@ -42,7 +42,7 @@ def test_every_problem_has_its_runbook() -> None:
 async def test_leader_paused_and_quorum_lost(make_cluster, monkeypatch) -> None:
     """Seen from a node, and through a port-forward, where the members' own addresses lead nowhere."""
     cluster, leader = await started(make_cluster, nodes=3, patient=False)
-    near, far = await cluster.followers()
+    near, far = (node for node in cluster.nodes if node is not leader)  # even if an election has come since
     real = LocalSource.status_client
 
     def only_near(source, endpoint, visitor):

@@ -231,7 +231,7 @@ async def test_transactions_never_read_old_data_where_nodes_read_locally(make_cl
 def test_add_judges_what_its_own_transaction_wrote() -> None:
     """That, and not the stored value, is what the commit adds to."""
     with kvorum.connect("memory:") as db:
-        with pytest.raises(TypeError, match="no integer"):
+        with pytest.raises(TypeError, match="no counter"):
             db.run(lambda tr: (tr.set("n", "text"), tr.add("n")))
         assert db.get("n") is None
         for reset in (lambda tr: tr.set("n", 0), lambda tr: tr.delete("n"), lambda tr: tr.clear()):
@@ -399,7 +399,7 @@ def test_add_refuses_what_is_no_integer(url: str) -> None:
     with kvorum.connect(url) as db:
         for value in ("x", 1.5, [1], True, "twelve!!"):
             db.set("n", value)
-            with pytest.raises(TypeError, match="no integer"):
+            with pytest.raises(TypeError, match="no counter"):
                 db.add("n")
             assert db.get("n") == value
         db.set("n", 1 << 60)

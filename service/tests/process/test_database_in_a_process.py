@@ -346,6 +346,6 @@ def test_environment_sets_the_time_for_erasure_and_no_other_history(monkeypatch)
     """A retention in the environment may be meant for a server."""
     monkeypatch.setenv("KVORUM_MVCC__RETENTION_SECONDS", "3")
     monkeypatch.setenv("KVORUM_MVCC__ERASE_AFTER_SECONDS", "60")
-    mvcc = _from_environment()[1]
+    mvcc = _from_environment()[-1]
 
     assert (mvcc.retention_seconds, mvcc.erase_after_seconds) == (300, 60)

@@ -12,7 +12,7 @@ from functools import partial
 import pytest
 
 import kvorum
-from kvorum.config.settings import Expiry, Mvcc
+from kvorum.config.settings import Cluster, Expiry, Mvcc
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client._toolkit import Reserved
@@ -39,7 +39,7 @@ def retain(monkeypatch):
 
     def retain(seconds):
         mvcc = Mvcc(retention_seconds=seconds)
-        monkeypatch.setattr("kvorum.embedded.node._from_environment", lambda: (Expiry(), mvcc))
+        monkeypatch.setattr("kvorum.embedded.node._from_environment", lambda: (Cluster(), Expiry(), mvcc))
 
     return retain
 

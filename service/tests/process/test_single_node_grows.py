@@ -59,4 +59,5 @@ def test_advice_leads_from_a_single_node_to_a_cluster(tmp_path):
 
         first.kill()
         cluster.config.write_text(cluster.config.read_text().replace(first.endpoint, "moved.example:9090"))
-        assert "kvorum member replace 0" in kvorum("check-config", *as_first).stderr, "it is no longer the only voter"
+        advice = kvorum("check-config", *as_first, "--listen", "*").stderr
+        assert "kvorum member replace 0" in advice, "it is no longer the only voter"

@@ -63,8 +63,17 @@ def test_a_global_keyprefix_keeps_the_results_of_the_others(url, age):
         results.mark_as_done("a", 1)
 
     for prefix in [*left]:
-        assert purge(url, age, "--global-keyprefix", prefix)["deleted"] == 1
+        assert purge(url, age, *(["--global-keyprefix", prefix] if prefix else []))["deleted"] == 1
         assert left.pop(prefix).get_task_meta("a", cache=False)["status"] == "PENDING"
+
+
+def test_results_of_all_prefixes_go_only_on_request(url):
+    """Another application may keep its results at the same URL."""
+    for prefix in ("eu", "us"):
+        backend(url, result_backend_transport_options={"global_keyprefix": prefix}).mark_as_done("a", 1)
+
+    assert purge(url, "--all")["deleted"] == 0
+    assert purge(url, "--all", "--all-prefixes")["deleted"] == 2
 
 
 @pytest.mark.parametrize("age", ["--all", "--older-than=0s"])

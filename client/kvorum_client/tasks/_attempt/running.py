@@ -10,8 +10,7 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from kvorum_client._toolkit import PAUSE_S as OUTAGE_PAUSE_S  # noqa: F401 - 0.5.0 had it here
-from kvorum_client._toolkit import Outage, note_served
+from kvorum_client._toolkit import Outage, joined_functions_ended, note_served
 from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import JobLostError
@@ -186,7 +185,7 @@ class _Attempt:
                 outcome = self.done(await call(tr))
             finally:
                 self._mark("stop")
-            await tr.client._await_steps()  # noqa: SLF001 - a joined function that still runs may add a follower
+            await joined_functions_ended(tr.client)  # a joined function that still runs may add a follower
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
             outcome = outcome._replace(progress=self._progress.latest)

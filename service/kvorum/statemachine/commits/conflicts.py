@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.cluster_version import BOUNDED_WORK
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import DEFAULT_FAMILY, KeyRange, merged
-from kvorum.statemachine.expiry.overdue import RanOut
+from kvorum.statemachine.commits.ran_out import RanOut
 from kvorum.statemachine.reads.recent import RECENT_BYTES_MAX, Changes, ReadSet, stretches
 from kvorum.statemachine.rows.layout import CHANGES_END, CURRENT_DEFAULT, changes_key, read_changes, row_version
 

@@ -9,7 +9,8 @@ import pytest
 from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.operations import Applied, KeyRange, Mutation, MutationKind, bound
-from kvorum.statemachine.expiry import expiry, overdue
+from kvorum.statemachine.commits import ran_out
+from kvorum.statemachine.expiry import expiry
 from kvorum.statemachine.rows.layout import pack_u64
 
 KEYS = [b"k%02d" % number for number in range(24)]
@@ -127,7 +128,7 @@ class Play:
 @pytest.fixture(autouse=True)
 def _slow_deletion(monkeypatch):
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 2)
-    monkeypatch.setattr(overdue, "SLICE_ROWS", 2)
+    monkeypatch.setattr(ran_out, "SLICE_ROWS", 2)
 
 
 @pytest.mark.parametrize("seed", range(6))
