@@ -148,7 +148,9 @@ def test_upgrade_and_rollback_by_the_manual(
     """Under writers of the earlier release, no call fails. The pin keeps the way back open."""
     tree, image = earlier(version, tmp_path)
     old = Release(release.namespace, image)
-    old.install({"closed": False}, chart=tree / "helm" / "kvorum")
+    old.install(chart=tree / "helm" / "kvorum")
+    for right in ("read", "write"):  # the chart's defaults close the cluster, and the writers have no token
+        release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "grant", "anonymous", right, "--everything")
     running = Writers(old, tmp_path, encrypted=True)
     running.start()
     shutil.copytree(CHART, tmp_path / "helm" / "kvorum")
