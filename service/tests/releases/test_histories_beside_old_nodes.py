@@ -27,7 +27,7 @@ def revert(cluster, copy):
 @pytest.mark.extended
 async def test_upgrade_and_rollback_are_no_other_history_but_a_copy_from_before_them_is(make_cluster, tmp_path):
     """The old release replays today's entries, and applies a term that today's row does not list."""
-    cluster, copy = make_cluster(1), tmp_path / "copy"
+    cluster, copy = make_cluster(1, f"[cluster]\nversion_max = {SEVENTH.cluster_version}\n"), tmp_path / "copy"
     cluster.nodes[0].program = SEVENTH.program
     await cluster.serve()
     async with kvorum.connect_async(f"{cluster.url}?timeout=60") as db, db.watch("k") as changes:

@@ -138,7 +138,7 @@ async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
 @pytest.mark.parametrize("release", [TENTH, ELEVENTH], ids=["0.10.0", "0.11.0"])
 async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster, release):
     """Each release shows the scan that the other one has made."""
-    cluster = make_cluster(1, "[http]\nenabled = true\n").alone()
+    cluster = make_cluster(1, f"[http]\nenabled = true\n[cluster]\nversion_max = {release.cluster_version}\n").alone()
     (node,) = cluster.nodes
     for writer, reader in ((release.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, release.program)):
         began_ms = time.time() * 1000

@@ -91,8 +91,15 @@ async def test_killed_leaders_of_a_mixed_cluster_are_replaced(make_cluster) -> N
     await cluster.is_one(writers.outcomes.acknowledged)
 
 
-@each_release
-@pytest.mark.parametrize("old", ["client", "node"])
+@pytest.mark.parametrize(
+    ("release", "old"),
+    [
+        pytest.param(*each.values, old, id=f"{old}-{each.id}", marks=each.marks)
+        for each in as_programs(EARLIER)
+        for old in ("client", "node")
+        if (*each.values, old) != (SECOND, "node")  # the program counts, and such a node has no INCREMENT
+    ],
+)
 async def test_client_and_node_of_different_releases_work_together(release, old, make_cluster) -> None:
     """A program leaves what it left within the earlier release, and both clients read the same in it."""
     client, node = (release, TODAY) if old == "client" else (TODAY, release)
