@@ -54,7 +54,7 @@ check: $(READY) ## check format, lint, types, imports and house rules; changes n
 	@$(BIN)/ruff format --check .
 	@$(BIN)/ruff check .
 	@$(BIN)/mypy
-	@$(BIN)/python docs/check_examples.py
+	@$(BIN)/python docs/scripts/check_examples.py
 	@PYTHONPATH=service:client $(BIN)/lint-imports
 	@$(BIN)/pytest --quiet service/tests/unit/house $(TESTS)
 
@@ -95,7 +95,7 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 	@$(BIN)/coverage combine --quiet
 	@echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"
 
-##@ Before a release; docs/testing.md describes the parts
+##@ Before a release; docs/internals/testing.md describes the parts
 
 RELEASE_TRIALS := sick fleet large-store teeth abuse celery-suite website
 RELEASE_CHECKS := frameworks django celery check test rest raft paxos crash \
@@ -384,13 +384,13 @@ lock: $(READY) ## update the locked versions of all dependencies
 	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile $(DJANGO_LOCK)
 
 docs: $(READY) ## build the documentation site in build/site
-	@$(BIN)/python docs/build_site.py
+	@$(BIN)/python docs/scripts/build_site.py
 
 chart-docs: $(READY) ## update the table of values in helm/kvorum/README.md
 	@$(BIN)/python helm/values_table.py
 
 metrics-docs: $(READY) ## update the tables in docs/operations/metrics.md
-	@$(BIN)/python docs/metrics_tables.py
+	@$(BIN)/python docs/scripts/metrics_tables.py
 
 ##@ Alternatives to try
 

@@ -89,7 +89,7 @@ jobs:
           path: dist
           overwrite: true
 
-  # docs/publishing.md says how to turn the next two jobs on. The variable names one repository, so no fork publishes.
+  # docs/internals/publishing.md says how to turn the next two jobs on. The variable names one repository, so no fork publishes.
   registry:
     if: github.ref_type == 'tag' && vars.KVORUM_PUBLISH == github.repository
     needs: [tests, kind, release]

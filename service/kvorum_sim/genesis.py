@@ -1,4 +1,4 @@
-"""The genesis record of simulated pods: the cluster id, stored outside of all disks (docs/design.md#bootstrap)."""
+"""The genesis record of simulated pods: the cluster id, outside of all disks (kvorum/cluster/DESIGN.md#bootstrap)."""
 
 from __future__ import annotations
 

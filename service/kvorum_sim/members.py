@@ -128,7 +128,7 @@ async def _restored_disk(world: World) -> bool:
     Restart one node on an older copy of its disk, and wait until it votes again.
 
     The copy is older than what each peer knows of the node, and there is no other fault until the node has caught up
-    (docs/design.md#copied-volumes).
+    (kvorum/cluster/DESIGN.md#copied-volumes).
     """
     process = victim(world)
     if (

@@ -1,5 +1,5 @@
 """
-Remembers to which history the versions belong that a client has handed out (docs/design.md#histories).
+Remembers to which history the versions belong that a client has handed out (kvorum/statemachine/DESIGN.md#histories).
 
 A version is only a number, and reverted volumes use it a second time. A watch that begins at a version looks here.
 """

@@ -1,5 +1,5 @@
 """
-Slows a client's writes down once a node has refused one for overload (docs/design.md#overload).
+Slows a client's writes down once a node has refused one for overload (kvorum/thrift/DESIGN.md).
 
 The writes then wait here, where they cost the cluster nothing. A write fails when its time is over. Only a flood of
 writers that come and go is *shed*: its old writes fail early. A pool of workers that still starts is not shed.

@@ -1,5 +1,5 @@
 """
-The client's side of a quorum round that a blocking caller makes itself (docs/design.md#one-round-trip).
+The client's side of a quorum round that a blocking caller makes itself (kvorum/cluster/DESIGN.md#one-round-trip).
 
 The request names the marks that some followers have given in their status. The caller asks those *witnesses* for their
 marks again while it waits for the leader. Safety: no reply to such a request counts unless `Round.confirms`.

@@ -1,4 +1,4 @@
-"""Which followers a blocking caller asks beside the leader (docs/design.md#one-round-trip). Pure."""
+"""Which followers a blocking caller asks beside the leader (kvorum/cluster/DESIGN.md#one-round-trip). Pure."""
 
 from __future__ import annotations
 

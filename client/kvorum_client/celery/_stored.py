@@ -1,4 +1,4 @@
-"""The broker's keys, and what needs no kombu. docs/formats/celery.md lists the keys."""
+"""The broker's keys, and what needs no kombu. docs/internals/formats/celery.md lists the keys."""
 
 from __future__ import annotations
 

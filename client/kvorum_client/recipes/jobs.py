@@ -1,5 +1,5 @@
 """
-How a queue is stored (docs/formats/queue.md), and each step of a job as a part of a transaction.
+How a queue is stored (docs/internals/formats/queue.md), and each step of a job as a part of a transaction.
 
 A job is one record, which is under exactly one of the keys ``waiting``, ``delayed``, ``running`` and ``dead``.
 """

@@ -1,6 +1,6 @@
 {{- include "kvorum.defaults" . }}
 # The genesis record. The chart renders it without data, and must not look the data up: Helm removes only what an earlier
-# revision has rendered, so upgrades, rollbacks and new installations keep what the first pod has written (docs/design.md).
+# revision has rendered, so upgrades, rollbacks and new installations keep what the first pod has written (service/kvorum/kubernetes/DESIGN.md).
 # Uninstalling keeps it if the volumes are kept.
 {{- $policy := ternary (dict "helm.sh/resource-policy" "keep") dict (eq (include "kvorum.keepsVolumes" .) "true") }}
 apiVersion: v1

@@ -1,5 +1,5 @@
 """
-Has the C library reuse large buffers, and give free memory back to the system now and then (docs/design.md#memory).
+Has the C library reuse large buffers, and give free memory back to the system now and then (app/DESIGN.md).
 
 A fresh page costs more than copying into it, and a write copies its value several times. Only glibc has these calls.
 Other C libraries keep their own rules.

@@ -24,7 +24,7 @@ TIMEOUT_S: Final = 4.0
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Of ``GET /log`` (docs/formats/archive.md)."""
+    """Of ``GET /log`` (docs/internals/formats/archive.md)."""
 
     entries: list[Entry]
     cluster_id: str

@@ -1,4 +1,4 @@
-"""Lists a prefix for the catalogue, and reads the log archive in it (docs/formats/archive.md)."""
+"""Lists a prefix for the catalogue, and reads the log archive in it (docs/internals/formats/archive.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One piece of the log archive: its bytes (docs/formats/archive.md)."""
+"""One piece of the log archive: its bytes (docs/internals/formats/archive.md)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-Says what a prefix holds, from its names alone (docs/formats/archive.md).
+Says what a prefix holds, from its names alone (docs/internals/formats/archive.md).
 
 A `Timeline` is what one cluster has left there: its windows, and what retention may delete. The `Catalogue` has the
 timelines of all clusters, and says which one a restore takes. `archive.Listing` asks the store for the names.

@@ -1,5 +1,5 @@
 """
-The frames in which a follower passes a request to the leader, and gets the reply (docs/formats/peer-frames.md).
+Frames in which a follower passes a request to the leader and gets the reply (docs/internals/formats/peer-frames.md).
 
 Each has a head of numbers, then lists. All integers are big-endian.
 """

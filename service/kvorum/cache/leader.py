@@ -1,5 +1,5 @@
 """
-The leader's side of the cache: why it may miss, but never lies (docs/design.md#the-memory-cache).
+The leader's side of the cache: why it may miss, but never lies (cache/DESIGN.md).
 
 - Entries belong to one leadership, which begins without any. So none outlives a write that another leader has done.
 - A write is answered after a quorum has confirmed the leadership. So no other leader can hold an older value.

@@ -1,5 +1,5 @@
 """
-Decides which nodes belong to the cluster (docs/architecture.md, "How nodes join and leave").
+Decides which nodes belong to the cluster (docs/internals/architecture.md, "How nodes join and leave").
 
 The first listed node forms a cluster, once every listed node has answered and none holds data. The leader adds all
 other nodes as learners, which become voters once they have caught up. A node stops taking part only when a membership

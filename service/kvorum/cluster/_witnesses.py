@@ -1,5 +1,5 @@
 """
-The nodes' side of a quorum round that a client makes itself (docs/design.md#one-round-trip).
+The nodes' side of a quorum round that a client makes itself (cluster/DESIGN.md#one-round-trip).
 
 A follower tells clients its *mark*: its process and its term. A request names the marks of some followers, its
 *witnesses*. The client asks those followers again during the call, so the leader need not ask them.

@@ -1,11 +1,11 @@
 """
-Forms a cluster: the rule, and the empty node that follows it (docs/design.md#bootstrap).
+Forms a cluster: the rule, and the empty node that follows it (cluster/DESIGN.md#bootstrap).
 
 The first listed node forms the cluster once every listed node has answered and none holds data. The first configuration
 lists those that answered, each with its data directory, as voters. So every cluster that can elect a leader is known to
 a majority of the listed nodes. A second one cannot be formed, because that takes a majority without data.
 
-With a `Backup`, the same rule decides when the cluster is formed from it instead (docs/design.md#bootstrap).
+With a `Backup`, the same rule decides when the cluster is formed from it instead (cluster/DESIGN.md#bootstrap).
 """
 
 from __future__ import annotations

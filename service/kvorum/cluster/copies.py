@@ -1,5 +1,5 @@
 """
-Keeps a change of the members from giving up the last sound copy of the data (docs/design.md#membership). Pure.
+Keeps a change of the members from giving up the last sound copy of the data (cluster/DESIGN.md#membership). Pure.
 
 Every voter counts for the quorum. But a damaged or outvoted voter cannot give the data back to anybody.
 """

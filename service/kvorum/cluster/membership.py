@@ -1,5 +1,5 @@
 """
-Changes the members of the cluster: the leader does it, one change at a time (docs/design.md#membership).
+Changes the members of the cluster: the leader does it, one change at a time (cluster/DESIGN.md#membership).
 
 Changes come from operators, from the StatefulSet, and from what the members report about themselves (`seats`). An
 operator may ask any node. The node forwards the request to the leader, and to the next one if leadership changes; if

@@ -1,5 +1,5 @@
 """
-Carries what peers have promised over a restart of this node (docs/design.md#copied-volumes).
+Carries what peers have promised over a restart of this node (cluster/DESIGN.md#copied-volumes).
 
 1. The node notes every few seconds how far each member has come.
 2. After a start, a noted peer is a *suspect* until the peer shows that it holds as much.

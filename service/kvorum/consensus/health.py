@@ -1,5 +1,5 @@
 """
-Gathers the facts for the judge, and carries out its verdict (docs/design.md#sick-nodes).
+Gathers the facts for the judge, and carries out its verdict (consensus/DESIGN.md#sick-nodes).
 
 A node asks its peers for their vitals only while it has a doubt, so a healthy cluster sends nothing. Each question
 carries the own vitals. These frames pass the silence of a full or hung disk, because they promise nothing.

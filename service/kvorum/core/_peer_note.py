@@ -1,4 +1,4 @@
-"""What a node notes about a peer for its own next start (docs/design.md#copied-volumes)."""
+"""What a node notes about a peer for its own next start (cluster/DESIGN.md#copied-volumes)."""
 
 from __future__ import annotations
 

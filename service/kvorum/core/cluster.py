@@ -81,7 +81,7 @@ class Configuration:
         )
 
     def encode(self) -> bytes:
-        """Payload of a CONFIGURATION entry: version u8, count u32, then each member (docs/formats/log.md)."""
+        """Payload of a CONFIGURATION entry: version u8, count u32, then each member (docs/internals/formats/log.md)."""
         parts = [_HEAD.pack(CONFIGURATION_VERSION, len(self.members))]
         for member in self.members:
             client, peer = member.client_endpoint.encode(), member.peer_endpoint.encode()

@@ -1,5 +1,5 @@
 """
-The cluster version: what the entries of the log mean, as all members agree on it (docs/design.md#cluster-version).
+The cluster version: what the entries of the log mean, as all members agree on it (cluster/DESIGN.md#cluster-version).
 
 Replicas of two releases must apply each entry alike. So whatever changes the outcome of an entry, or writes a new kind
 of entry, needs a new cluster version, and happens only once the cluster has reached it: compare with
@@ -27,7 +27,10 @@ EXTENDED_OPERATIONS: Final = 3
 """Atomic operations, clears of whole ranges, leases, and keys that expire."""
 
 ACCESS_CONTROL: Final = 4
-"""Users, roles and leases that belong to somebody. Older members would let everybody in (docs/design.md)."""
+"""
+Users, roles and leases that belong to somebody. Older members would let everybody in
+(security/DESIGN.md#authentication).
+"""
 
 BOUNDED_KEY_BYTES: Final = 5
 """The keys that a clear, a lease or a deadline deletes in one entry have a bound in bytes, beside their number."""

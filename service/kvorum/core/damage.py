@@ -1,4 +1,4 @@
-"""The error for damaged data, and what consensus knows of a node's damage (docs/design.md#damaged-nodes)."""
+"""The error for damaged data, and what consensus knows of a node's damage (integrity/DESIGN.md#damaged-nodes)."""
 
 from __future__ import annotations
 

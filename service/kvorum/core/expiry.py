@@ -2,7 +2,8 @@
 The EXPIRY entry: how the passing of time ends keys, on every replica at the same version.
 
 No node ends anything by its own clock. The leader counts time (`consensus.expiry.timekeeper`) and proposes what has run
-out: leases by name, and with the clock of the cluster every key whose deadline it has reached (docs/design.md#expiry).
+out: leases by name, and with the clock of the cluster every key whose deadline it has reached
+(consensus/DESIGN.md#expiry).
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Expiry(NamedTuple):
     """Where to look for deadlines of keys that were deleted or written anew: a deadline, a family id and a key."""
 
     def encode(self) -> bytes:
-        """Payload (docs/formats/log.md): the first byte of each id tells its list, for no version has one."""
+        """Payload (docs/internals/formats/log.md): the first byte of each id tells its list, for no version has one."""
         words = (self.clock_ms, *self.leases, *(_RENEWED | each for each in self.renewed if 0 < each < _RENEWED))
         return struct.pack(f">{len(words)}Q", *words) + (
             b"" if self.tidy_from is None else bytes((_TIDY,)) + self.tidy_from

@@ -1,5 +1,5 @@
 """
-Lives of a cluster: each one has an id of its own, and versions that no other one hands out (docs/design.md#bootstrap).
+Lives of a cluster: each one has its own id, and versions that no other one hands out (cluster/DESIGN.md#bootstrap).
 
 A life begins when a cluster is formed, and when a snapshot is restored. Its first log index is the time of that moment
 in microseconds since 1970, plus a random part. A life that takes fewer than a million writes a second stays below

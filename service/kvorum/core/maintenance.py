@@ -30,7 +30,7 @@ class Maintenance(NamedTuple):
     """From now on, above this many sessions the least recently used one is forgotten."""
 
     def encode(self) -> bytes:
-        """Payload: version u8, watermark u64, idle bound u64, sessions u32, big-endian (docs/formats/log.md)."""
+        """Version u8, watermark u64, idle bound u64, sessions u32, big-endian (docs/internals/formats/log.md)."""
         return _PAYLOAD.pack(MAINTENANCE_VERSION, *self)
 
     @classmethod

@@ -258,7 +258,7 @@ class Log(Protocol):
         """
         Queue the install of a snapshot: forget every entry, go on after ``base``.
 
-        One group of the stream (docs/formats/log.md section 2.5); durable like an append, under the same tickets.
+        A group of the stream (docs/internals/formats/log.md section 2.5); durable like an append, with its tickets.
         ``configuration`` is the CONFIGURATION entry in force at the base.
         """
         ...
@@ -323,7 +323,7 @@ class Greeting:
 
     @property
     def holds_nothing(self) -> bool:
-        """It belongs to no cluster, or to one in which it never voted or followed anybody (docs/design.md)."""
+        """It belongs to no cluster, or has never voted or followed anybody in its own (cluster/DESIGN.md#bootstrap)."""
         if self.position is None:
             return not any(self.cluster_id)
         return self.position[0] <= BIRTH_TERM and self.position[1] in (0, first_index_of(self.cluster_id))

@@ -2,7 +2,7 @@
 A snapshot as a stream of bytes: what followers, `kvorum snapshot save` and restore all read and write.
 
 A stream is a sequence of chunks, each of at most `CHUNK_BYTES_MAX`: MANIFEST first, then ROWS in ascending order of
-their keys, then END. docs/formats/snapshot.md says every byte.
+their keys, then END. docs/internals/formats/snapshot.md says every byte.
 """
 
 from __future__ import annotations

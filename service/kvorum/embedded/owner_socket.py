@@ -1,5 +1,5 @@
 """
-How the processes that share a data directory find its owner (docs/design.md#one-directory-several-processes).
+How the processes that share a data directory find its owner (embedded/DESIGN.md).
 
 The owner has a `Claim`: a lock on the directory itself, from before it opens the files until it has closed them. While
 it serves, it listens on a Unix socket in there. A process that would take over shows that by a shared lock on the

@@ -2,7 +2,7 @@
 A directory that several processes have open: one runs the node, and the others are its clients.
 
 Each of those has a thread that waits for the owner's end, and then tries to take over. To calls, watches and leases,
-that is the restart of a server (docs/design.md#one-directory-several-processes).
+that is the restart of a server (embedded/DESIGN.md).
 """
 
 from __future__ import annotations

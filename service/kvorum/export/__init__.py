@@ -1,1 +1,1 @@
-"""The format of ``kvorum export`` and ``kvorum import`` (docs/formats/export.md)."""
+"""The format of ``kvorum export`` and ``kvorum import`` (docs/internals/formats/export.md)."""

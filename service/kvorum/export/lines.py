@@ -1,4 +1,4 @@
-"""The lines of an export, written and read (docs/formats/export.md)."""
+"""The lines of an export, written and read (docs/internals/formats/export.md)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-Decides whether this node is sound, damaged or stuck (docs/design.md#damaged-nodes).
+Decides whether this node is sound, damaged or stuck (integrity/DESIGN.md#damaged-nodes).
 
 A damaged node keeps running for the sake of its vote. Storage can also fail reads on all nodes at once, and come back.
 So a failed read counts only until the file can be read again. A replica that the scan has outvoted is damaged too.

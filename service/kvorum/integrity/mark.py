@@ -1,5 +1,5 @@
 """
-The file ``DAMAGED``, which carries a node's findings over a restart (docs/formats/store.md#the-damage-mark).
+The file ``DAMAGED``, which carries a node's findings over a restart (docs/internals/formats/store.md#the-damage-mark).
 
 The mark lies in the store's directory. So it goes with the store: into a copy of the volume, and away when a snapshot
 replaces the store.

@@ -1,5 +1,5 @@
 """
-Has all nodes check their data once per interval, and compare it piece by piece (docs/design.md#the-scan).
+Has all nodes check their data once per interval, and compare it piece by piece (integrity/DESIGN.md#the-scan).
 
 Damage in data that nobody reads would else stay hidden until the last good copy is gone. One view for a whole scan
 would keep every table that is replaced meanwhile, so each piece has an index and a view of its own.

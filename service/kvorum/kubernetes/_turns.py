@@ -1,5 +1,5 @@
 """
-Lets stopping pods take turns, so that those that run are always a quorum (docs/design.md#kubernetes). Pure.
+Lets stopping pods take turns, so that those that run are always a quorum (kubernetes/DESIGN.md). Pure.
 
 A rollout, a drain and a scale-down each stop pods without regard to the others. The API server records when each pod
 was deleted, so all pods see one order. A stopping pod counts on the pods behind it, because those wait for it in turn.

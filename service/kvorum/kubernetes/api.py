@@ -61,7 +61,7 @@ class KubernetesApi(Client):
         empty: Collection[NodeId] | None = None,
     ) -> bytes | Failure:
         """
-        Write the id of a cluster into the genesis record, unless it names another cluster (docs/design.md#bootstrap).
+        Write a cluster's id into the genesis record, unless it names another cluster (cluster/DESIGN.md#bootstrap).
 
         An id that the same data directory has claimed before is replaced. The write fails if somebody else changes the
         record at the same time.

@@ -1,5 +1,5 @@
 """
-Decides whether a stopping node leaves the cluster, and which nodes the leader adds or removes (docs/design.md).
+Decides whether a stopping node leaves the cluster, and which nodes the leader adds or removes (kubernetes/DESIGN.md).
 
 Kubernetes does not tell a pod why it is stopped. So the size of the StatefulSet is read, and everything that it does
 not prove to be a scale-down counts as a restart. A wrong "restart" only costs time, because the leader removes the

@@ -1,4 +1,4 @@
-"""Byte form of the messages that only Paxos has (docs/formats/peer-messages.md); the others are in `raft.codec`."""
+"""Byte form of Paxos's own messages (docs/internals/formats/peer-messages.md); the others are in `raft.codec`."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-The bytes between two nodes: one handshake each way, then frames (docs/formats/peer-frames.md says every byte).
+The bytes between two nodes: one handshake each way, then frames (docs/internals/formats/peer-frames.md).
 
 All integers are unsigned and big-endian.
 """

@@ -160,7 +160,7 @@ class Figures:
             yield
 
     async def _plain_queue(self, space: Subspace, labels: dict[str, str]) -> None:
-        """Unlike `Queue.stats`, it loads no value and walks through no long list; see docs/formats/queue.md."""
+        """Unlike `Queue.stats`, it loads no value and walks no long list; see docs/internals/formats/queue.md."""
         reads = self._reads
 
         async def keys(name: str, limit: int = ROWS_MAX) -> list[Any]:

@@ -1,5 +1,5 @@
 """
-Byte form of Raft messages (docs/formats/peer-messages.md): a fixed head per kind, then entry records as they are.
+Byte form of Raft messages (docs/internals/formats/peer-messages.md): a fixed head per kind, then the entry records.
 
 The records of an append are never copied or encoded again on the way out; on the way in they are cut into entries once
 and the block is kept for the follower's own disk.

@@ -1,5 +1,5 @@
 """
-What Raft nodes say to each other; the byte form is in `codec`, each byte in docs/formats/peer-messages.md.
+What Raft nodes say to each other; the byte form is in `codec`, each byte in docs/internals/formats/peer-messages.md.
 
 Plain slotted classes and no frozen dataclasses: thousands are made per second and frozen ones cost four times as much.
 Immutable by convention. Every message carries the term of its sender; the sender itself is known from the link.

@@ -1,5 +1,5 @@
 """
-What a busy leader holds back for a moment, because no request waits for it (docs/design.md#reads-and-writes).
+What a busy leader holds back for a moment, because no request waits for it (consensus/DESIGN.md#reads-and-writes).
 
 Entries and read rounds go at once only to the followers whose answers made the last majority. The others get them
 when the leader is reminded, and then all learn the commit index: they sync and apply in groups. A follower whose own

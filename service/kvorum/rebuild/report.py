@@ -1,4 +1,4 @@
-"""What a node tells its peers and the command about its store and its rebuild (docs/formats/peer-frames.md)."""
+"""What a node tells its peers and the command about its store and rebuild (docs/internals/formats/peer-frames.md)."""
 
 from __future__ import annotations
 

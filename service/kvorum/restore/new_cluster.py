@@ -1,5 +1,5 @@
 """
-Makes a new cluster from a snapshot: fills the data directory of its first node (docs/formats/snapshot.md section 4).
+Makes a new cluster from a snapshot: fills its first node's directory (docs/internals/formats/snapshot.md section 4).
 
 The new cluster has an id of its own, so nodes of the old cluster cannot talk to it. It also has versions that no other
 cluster uses, not even one restored from the same file (core/life.py): a transaction begun in another cluster is

@@ -2,7 +2,8 @@
 Accounts: users, who can prove who they are, and roles, which hold rights for users.
 
 They are kept in the replicated state as JSON, one record for each (`statemachine.rows.access`). A token is kept as its
-SHA-256 only: it has 256 random bits, so that no slow hash is needed to keep it from being found (docs/design.md).
+SHA-256 only: it has 256 random bits, so that no slow hash is needed to keep it from being found
+(security/DESIGN.md#authentication).
 """
 
 from __future__ import annotations

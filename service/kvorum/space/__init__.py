@@ -1,5 +1,5 @@
 """
-Decides what a node may do with its disks (docs/design.md#full-disks).
+Decides what a node may do with its disks (space/DESIGN.md).
 
 `usage` names what is measured, and `plan` turns that into decisions. `watch` keeps the latest plan for the other parts.
 `sizes` fits the files to a small disk, `merges` says whether a compaction fits, and `reserve` serves a full store.

@@ -1,4 +1,4 @@
-"""What a full store still takes from sessions and workers (docs/design.md#full-disks)."""
+"""What a full store still takes from sessions and workers (space/DESIGN.md)."""
 
 from __future__ import annotations
 

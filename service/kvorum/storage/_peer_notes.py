@@ -1,5 +1,5 @@
 """
-The file ``peers.json``: how far each peer had come (docs/formats/log.md).
+The file ``peers.json``: how far each peer had come (docs/internals/formats/log.md).
 
 A missing, damaged or outdated file only protects less. So no error here stops the node.
 """

@@ -240,7 +240,7 @@ def _check_table_end(size: int, file: BinaryIO) -> _Steps:
 
 
 def _read_segment(segment: Segment, file: BinaryIO) -> _Steps:
-    """Check each durable group (docs/formats/log.md). A group may have many megabytes, so it is read in pieces."""
+    """Check each durable group (docs/internals/formats/log.md). It is read in pieces, as it may have megabytes."""
     end = segment.end
     _drop_from_cache(file, end)
     if _read_exactly(file, FILE_HEADER_BYTES) != encode_file_header(segment.number, segment.salt):

@@ -1,5 +1,5 @@
 """
-Puts another log in the place of a data directory's log (docs/formats/log.md).
+Puts another log in the place of a data directory's log (docs/internals/formats/log.md).
 
 After a crash at any step, `recover` leaves the old log or the new one, whole. Each function takes the data directory.
 """

@@ -2,7 +2,7 @@
 Reaches an open directory by its inode, because its path may lead to another directory at any moment.
 
 RocksDB opens files by path, and in threads of its own. A check before each call would not cover those. So RocksDB gets
-a *route*: a path that leads to the directory that was opened (docs/design.md#a-directory-that-is-replaced).
+a *route*: a path that leads to the directory that was opened (storage/DESIGN.md#a-directory-that-is-replaced).
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 Makes and deletes the directories of log and store, which an operator may have put on other disks.
 
 A plain directory is kvorum's alone. The target of a symbolic link and a mount point are the operator's: kvorum deletes
-only its own files there, and writes nothing beside them (docs/formats/log.md#links).
+only its own files there, and writes nothing beside them (docs/internals/formats/log.md#links).
 """
 
 from __future__ import annotations

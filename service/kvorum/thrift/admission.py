@@ -1,5 +1,5 @@
 """
-Admission control: lets a `Window` of work into the log, and has the other writes wait (docs/design.md#overload).
+Admission control: lets a `Window` of work into the log, and has the other writes wait (thrift/DESIGN.md).
 
 Reads, renewals and later writes wait until the log is applied. A write that waits here instead delays none of them,
 and can be refused with certainty. Connections take turns by their work, and each keeps the order of its own writes.

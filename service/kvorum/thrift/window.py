@@ -1,5 +1,5 @@
 """
-How much work a node lets into the log at once (docs/design.md#overload).
+How much work a node lets into the log at once (thrift/DESIGN.md).
 
 The window holds what the cluster decides in a few times its *base latency*: the time of a write that meets no queue.
 So slow disks and distant nodes get a large window, and a busy processor a small one.

@@ -1,4 +1,4 @@
-"""A cluster that is formed closed lets nobody in, from its first moment on (docs/design.md#authentication)."""
+"""A cluster that is formed closed lets nobody in, from the start (kvorum/security/DESIGN.md#authentication)."""
 
 from __future__ import annotations
 

@@ -102,7 +102,7 @@ def test_what_stands_beside_the_calls_of_another_library_runs(library):
 def test_documentation_builds_and_every_link_leads_somewhere():
     """`make docs` fails on a link to a page or a heading that does not exist. The navigation has every page."""
     built = subprocess.run(
-        [sys.executable, str(DOCS / "build_site.py")], capture_output=True, text=True, timeout=240, check=False
+        [sys.executable, str(DOCS / "scripts/build_site.py")], capture_output=True, text=True, timeout=240, check=False
     )
 
     assert built.returncode == 0, built.stdout + built.stderr

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from tests.support.wire import Call, Connection, Reply
 
 TRANSACTIONS = int(os.environ.get("KVORUM_TEST_TRANSACTIONS", "1000"))
-"""How many must succeed. docs/testing.md has the command for a long run."""
+"""How many must succeed. docs/internals/testing.md has the command for a long run."""
 LEADER_KILLS = max(2, TRANSACTIONS // 4000)
 CLIENTS = 20
 """Every second one uses kvorum_client, the others make the calls of the contract by hand."""

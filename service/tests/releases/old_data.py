@@ -38,7 +38,7 @@ def url_of_tasks(release: Release, kind: str, folder: Path, monkeypatch) -> str:
 
 def listed_kinds(*, released: bool):
     """The keys in the table of the format page of tasks; with ``released``, only those that a release has written."""
-    table = (ROOT / "docs/formats/tasks.md").read_text().partition("| field |")[0]
+    table = (ROOT / "docs/internals/formats/tasks.md").read_text().partition("| field |")[0]
     rows = [row for row in table.splitlines() if row.startswith("| `") and not (released and f"Since {TODAY}" in row)]
     return [tuple(key.strip("()").split(", ")) for row in rows for key in re.findall("`(.+?)`", row.split("|")[1])]
 

@@ -35,7 +35,7 @@ def test_each_moment_has_the_keys_that_were_read_then(then, tmp_path) -> None:
 
 
 def test_pieces_are_what_their_page_says_and_are_still_written_so() -> None:
-    """Read by docs/formats/archive.md alone; today's writer makes the same names and content of their entries."""
+    """Read by docs/internals/formats/archive.md alone; today's writer makes the same names and content of them."""
     [history], identity = (
         histories(Directory(FOLDER / "backups")),
         pyrage.x25519.Identity.from_str(EXPECTED["identity"]),

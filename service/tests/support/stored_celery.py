@@ -1,4 +1,4 @@
-"""The keys of Celery's broker, as docs/formats/celery.md describes format 1. Writing them needs no Celery."""
+"""The keys of Celery's broker, as docs/internals/formats/celery.md describes format 1. Writing them needs no Celery."""
 
 import json
 

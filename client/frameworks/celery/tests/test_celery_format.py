@@ -1,4 +1,4 @@
-"""Format 1, as docs/formats/celery.md describes it. Every later release must read these bytes."""
+"""Format 1, as docs/internals/formats/celery.md describes it. Every later release must read these bytes."""
 
 import json
 import time

@@ -2,7 +2,7 @@
 Messages between processes. A message overwrites a key of its topic, and a watch reports every write, in order.
 
 A process has one writer, which commits what waits in batches, and one watch for all its topics. Both run on the
-database's event loop, so callers may come from any thread or loop. docs/formats/backends.md lists the keys.
+database's event loop, so callers may come from any thread or loop. docs/internals/formats/backends.md lists the keys.
 """
 
 import asyncio

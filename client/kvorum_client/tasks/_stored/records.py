@@ -26,7 +26,7 @@ class JobNotFoundError(KvorumError):
 
 
 class Record(TypedDict, total=False):
-    """A job as it is stored; docs/formats/tasks.md explains each field. Fields of later releases are kept."""
+    """A job as it is stored; docs/internals/formats/tasks.md explains each field. Fields of later releases are kept."""
 
     # From the producer.
     id: str

@@ -1,5 +1,5 @@
 """
-The keys of tasks (docs/formats/tasks.md). No other module spells a key, or reads one by position.
+The keys of tasks (docs/internals/formats/tasks.md). No other module spells a key, or reads one by position.
 
 `JOB.key(space, id)` builds a key, `DELAYED.range(space, queue)` gives a range, and `store.parse(key).id` reads a field.
 """

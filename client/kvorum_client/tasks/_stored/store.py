@@ -1,5 +1,5 @@
 """
-How tasks are stored (docs/formats/tasks.md), and what producers and operators do, as parts of a transaction.
+How tasks are stored (docs/internals/formats/tasks.md), and what producers and operators do, as parts of a transaction.
 
 A job is one record under its id, and one entry in the list of its queue and state. Only `Store.move` changes them.
 """

@@ -24,7 +24,7 @@ LATEST_GAPS: Final = 4
 """A schedule keeps only these of its gaps."""
 
 State: TypeAlias = dict[str, Any]
-"""A schedule as it is stored; docs/formats/tasks.md explains each field."""
+"""A schedule as it is stored; docs/internals/formats/tasks.md explains each field."""
 
 
 class Times:

@@ -197,7 +197,7 @@ class BackupRecord:
         return max(0, found["stored"] - 1) if found and abs(_now_ms() - found["time_ms"]) < HOLD_S * 1000 else None
 
     def for_archiver(self) -> dict[str, object]:
-        """What this very log says of the last backup and the last archiver (docs/formats/archive.md section 4)."""
+        """What this log says of the last backup and archiver (docs/internals/formats/archive.md section 4)."""
         last, archive = self._own(hidden=()) or {}, self._own("archive", ()) or {}
         archiver = {key: archive[key] for key in ("stored", *_FOR_ARCHIVERS) if key in archive}
         backup = {"last_backup_keys": last.get("keys"), "last_backup_bytes": last.get("bytes", 0)}

@@ -1,4 +1,4 @@
-"""Hands committed entries to an archiver (``GET /log``; docs/formats/archive.md)."""
+"""Hands committed entries to an archiver (``GET /log``; docs/internals/formats/archive.md)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-Binds a stopped node's data directory to a new list of addresses (docs/design.md#copied-volumes).
+Binds a stopped node's data directory to a new list of addresses (cluster/DESIGN.md#copied-volumes).
 
 The log is copied with other endpoints in its configurations. Its entries, term and vote stay, so the relocated nodes
 elect a leader as after any restart, and no acknowledged write is lost. The cluster id changes with the list: a

@@ -1,5 +1,5 @@
 """
-Frames between nodes (docs/formats/peer-frames.md): kinds, and the byte form of all but the machine's own.
+Frames between nodes (docs/internals/formats/peer-frames.md): kinds, and the byte form of all but the machine's own.
 
 All integers are big-endian. Frame kinds below 16 belong to the links themselves.
 """

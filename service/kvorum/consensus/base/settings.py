@@ -45,7 +45,7 @@ class RetentionSettings:
 
 @dataclass(frozen=True, slots=True)
 class TimeSettings:
-    """Which time counts (docs/design.md#downtime)."""
+    """Which time counts (consensus/DESIGN.md#downtime)."""
 
     count_downtime: bool = True
     """For keys and retention: also the time in which nobody led."""

@@ -85,7 +85,7 @@ class Standing:
         self.successor: Member | None = None
         """Of a node that is `removed`: the seat that its node id has all the same, for another data directory."""
         self.doubted = dependencies.doubted
-        """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
+        """This directory holds less than it has promised: it does not vote (cluster/DESIGN.md#copied-volumes)."""
         self.space = dependencies.space
         self.verdict = HEALTHY
         """Whether this node is sick, and has stepped aside."""
@@ -234,7 +234,7 @@ class Standing:
         """
         Whether this node could be any empty one: it voted for nobody and followed nobody in the cluster it may be in.
 
-        That cluster then counts for nothing here, and another one may take its place (docs/design.md#bootstrap).
+        That cluster then counts for nothing here, and another one may take its place (cluster/DESIGN.md#bootstrap).
         """
         machine = self.machine
         return machine is None or (machine.term <= BIRTH_TERM and machine.last_index == machine.base_index)

@@ -1,5 +1,5 @@
 """
-How a node comes to the log of a cluster: from an empty state, durable step by step (docs/design.md#bootstrap).
+How a node comes to the log of a cluster: from an empty state, durable step by step (cluster/DESIGN.md#bootstrap).
 
 And what its data directory is worth: whether it holds all that it has promised.
 """

@@ -1,5 +1,5 @@
 """
-On the leader: the clock of the cluster, by which keys with a time to live end (docs/design.md#expiry).
+On the leader: the clock of the cluster, by which keys with a time to live end (consensus/DESIGN.md#expiry).
 
 It runs while keys have deadlines, and EXPIRY entries carry it into the log. Every leadership has one of its own.
 """

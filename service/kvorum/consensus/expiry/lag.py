@@ -1,4 +1,4 @@
-"""How far the deletion of keys is behind their deadlines (docs/design.md#expiry)."""
+"""How far the deletion of keys is behind their deadlines (consensus/DESIGN.md#expiry)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""On the leader: when the time of each lease is up. Every leadership counts anew (docs/design.md#expiry)."""
+"""On the leader: when the time of each lease is up. Every leadership counts anew (consensus/DESIGN.md#expiry)."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-On the leader: counts the time of leases and keys, and proposes what has run out (docs/design.md#expiry).
+On the leader: counts the time of leases and keys, and proposes what has run out (consensus/DESIGN.md#expiry).
 
 What is counted here is lost with the leadership. The next leader gives leases their whole time again, and adds the
 downtime to the clock of the keys. It serves nothing until what ran out meanwhile has ended or is hidden; nor does one

@@ -1,5 +1,5 @@
 """
-What time it is, as far as the wall clocks of a majority of the voters attest it (docs/design.md#downtime).
+What time it is, as far as the wall clocks of a majority of the voters attest it (consensus/DESIGN.md#downtime).
 
 Every node asks its peers for their time once a second, so that it knows when it comes to lead. An answer was made
 between the question and its arrival, and is carried forward by the monotonic clock: it gives a lower and an upper bound

@@ -2,7 +2,7 @@
 When a leader appends the writes that wait: at once if it has little to do, in large groups under load.
 
 Each group costs messages, a sync and a write to the store on every node, however small it is. Three rules make
-groups larger, and none delays a client that writes alone (docs/design.md#reads-and-writes):
+groups larger, and none delays a client that writes alone (consensus/DESIGN.md#reads-and-writes):
 
 1. While many entries are under way, the next ones wait until they are as many, or until some are applied.
 2. After a large group, the leader waits a moment for the next writes of the clients that it has just answered.

@@ -1,5 +1,5 @@
 """
-Renewals of leases: from any node to the leader, confirmed by a quorum, without a log entry (docs/design.md#expiry).
+Lease renewals: from any node to the leader, confirmed by a quorum, without a log entry (consensus/DESIGN.md#expiry).
 
 Renewals of one turn of the loop go to the leader together, and share one confirmation of its leadership with each other
 and with reads. A question whose answer may be lost is asked again: to renew twice is harmless.

@@ -1,5 +1,5 @@
 """
-Decides whether this node is sick, steps aside and hands over (docs/design.md#sick-nodes).
+Decides whether this node is sick, steps aside and hands over (consensus/DESIGN.md#sick-nodes).
 
 Facts go in and a verdict comes out: there is no clock and no I/O here.
 """

@@ -1,5 +1,5 @@
 """
-Measures how long a node waits for its log, its store, a processor and its links (docs/design.md#sick-nodes).
+Measures how long a node waits for its log, its store, a processor and its links (consensus/DESIGN.md#sick-nodes).
 
 Everything is sampled at the ticks, so requests pay nothing. Only 20 ms of a tick's delay count, so a loop that is
 busy or paused does not make its disk look slow.

@@ -1,5 +1,5 @@
 """
-Replaces this node's store by a peer's snapshot, and keeps the node's log and vote (docs/design.md#rebuilds).
+Replaces this node's store by a peer's snapshot, and keeps the node's log and vote (integrity/DESIGN.md#rebuilds).
 
 The node goes on with its old store meanwhile. The new store catches up from the node's own log, and takes over at
 exactly the entry that the applier has reached. So the consensus algorithm notices nothing.

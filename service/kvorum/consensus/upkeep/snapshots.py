@@ -2,9 +2,9 @@
 Snapshots between nodes: offers and streams on the sending side, staging and install on the receiving one.
 
 A follower that needs entries which are gone gets an offer, draws a stream of the sender's applied state over a
-connection of its own, builds the next store beside its present one, and switches (docs/design.md). Either side
-takes a slice of the loop at a time, and writes go on on both until the short switch, during which the receiver is
-silent and deaf like a paused node.
+connection of its own, builds the next store beside its present one, and switches (consensus/DESIGN.md#snapshots).
+Either side takes a slice of the loop at a time, and writes go on on both until the short switch, during which the
+receiver is silent and deaf like a paused node.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 Gives the space of old versions back on this node: decides when to sweep the store, which is then compacted.
 
 Both cost by the size of the store, so they wait until a share of it is garbage: then they cost by what was written.
-Time alone makes them due too, for deleted values must not stay in the files for ever (docs/design.md#upkeep).
+Time alone makes them due too, for deleted values must not stay in the files for ever (consensus/DESIGN.md#upkeep).
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """
-Leases, and keys with a deadline of their own: which there are, and what ends when (docs/design.md#expiry).
+Leases, and keys with a deadline of their own: which there are, and what ends when (consensus/DESIGN.md#expiry).
 
 A write that binds a key notes the version that it wrote. When the lease or the time ends, the key is deleted if that is
 still its newest version. So whatever is written to the key meanwhile sets it free without looking at anything, and

@@ -1,5 +1,5 @@
 """
-Keys whose deadline has passed, and that are still to be deleted (docs/design.md#backlogs).
+Keys whose deadline has passed, and that are still to be deleted (consensus/DESIGN.md#backlogs).
 
 Such a key is *overdue*. Reads miss it, a write that looks at it finds nothing, and a transaction that has seen it
 conflicts. The last two follow from the store alone, so all replicas decide alike.

@@ -1,5 +1,5 @@
 """
-Ranges that were deleted at once (docs/design.md#range-clears), and what they mean for reads of the past.
+Ranges that were deleted at once (statemachine/DESIGN.md#range-clears), and what they mean for reads of the past.
 
 A clear removes its range from `current` and leaves `history` alone. So reads of the newest state need nothing of this.
 Reads of an older version do: a value in `history` may lie before a clear that the version is behind, and a key may have

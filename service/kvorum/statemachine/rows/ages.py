@@ -1,5 +1,5 @@
 """
-How old versions are, kept in the store so that retention goes on after downtime (docs/design.md#downtime).
+How old versions are, kept in the store so that retention goes on after downtime (consensus/DESIGN.md#downtime).
 
 One row of a few marks, written at most once a second. It depends on where a node's groups end, so it is no part of the
 state hash, and nothing is applied by it: it only tells a leader which watermark it may propose.

@@ -1,5 +1,5 @@
 """
-Packs and unpacks the rows of keys, changes, families and sessions. docs/formats/store.md lists every row, byte by byte.
+Packs and unpacks the rows of keys, changes, families and sessions (docs/internals/formats/store.md).
 
 Writes are blind (DESIGN.md): a write puts its value into `current` and into `history` and reads nothing. Five
 key spaces, told apart by the first byte::

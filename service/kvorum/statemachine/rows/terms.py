@@ -1,5 +1,5 @@
 """
-Which history a store has: the terms of its log, each with a random number (docs/design.md#histories).
+Which history a store has: the terms of its log, each with a random number (statemachine/DESIGN.md#histories).
 
 Reverted volumes use versions and terms a second time, but they go on with an election, and every leader opens its term
 with a number of its own. So a version, its term and that number name one moment of one history.

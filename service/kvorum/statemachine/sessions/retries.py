@@ -27,7 +27,7 @@ _FOUND: Final = b"\x01"
 
 
 def results_of(applied: Applied) -> bytes:
-    """What a session must keep of an outcome, because the request does not tell it (docs/formats/store.md)."""
+    """What a session keeps of an outcome, because the request does not tell it (docs/internals/formats/store.md)."""
     if applied.existed or applied.numbers:
         return _FOUND + struct.pack(f">I{len(applied.numbers)}q", applied.existed, *applied.numbers)
     return _UNMET if applied.unmet else b""

@@ -1,5 +1,5 @@
 """
-Hashes a store in pieces, each of which may come from another view (docs/design.md#the-scan).
+Hashes a store in pieces, each of which may come from another view (integrity/DESIGN.md#the-scan).
 
 The pieces cover the content of the state hash (`hashing`). All other rows are read too, for their checksums. Replicas
 differ in those rows and in their speed, so each may stop at another key. Hence a piece can give its hash up to any key

@@ -1,5 +1,5 @@
 """
-The whole store as a stream of chunks, and back (core/snapshot.py, docs/formats/snapshot.md).
+The whole store as a stream of chunks, and back (core/snapshot.py, docs/internals/formats/snapshot.md).
 
 Every row travels as it lies in the store, in order: history, tombstones, changes and sessions too, so that a store
 built from a stream answers every read and decides every conflict as the one it came from. Only what waits for the sweep

@@ -1,7 +1,7 @@
 """
 The bytes of a segment file: file header, group frames, and the records that only the disk knows.
 
-docs/formats/log.md is the normative text; this module is its only other copy. Pure: no files are opened here.
+docs/internals/formats/log.md is the normative text; this module is its only other copy. Pure: no files are opened here.
 """
 
 from __future__ import annotations

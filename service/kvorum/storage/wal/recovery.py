@@ -1,8 +1,8 @@
 """
 Reading a log directory: which groups make up the stream, what they say, and what is wrong with the rest.
 
-Changes nothing on disk; `segmented_log` acts on the result. The rules stand in docs/formats/log.md. In short: the
-groups carry consecutive sequence numbers across segments; a segment whose first group has sequence s makes void
+Changes nothing on disk; `segmented_log` acts on the result. The rules stand in docs/internals/formats/log.md. In short:
+the groups carry consecutive sequence numbers across segments; a segment whose first group has sequence s makes void
 whatever earlier segments hold from s on; damage is corruption, unless no good group follows it and a power cut leaves
 such bytes of the last write (`sectors`).
 """

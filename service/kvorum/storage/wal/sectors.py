@@ -4,7 +4,7 @@ Sectors, which a disk writes whole or not at all: what tells the torn end of a w
 A group is written over zeros. A power cut leaves each sector of it new or as it was, so a torn group has a sector in
 which its part reads as zeros. A flipped bit leaves none, or one that was meant to be zeros; then turning that bit back
 mends the checksum. What a torn group lacks is never a single bit, for groups end where that cannot be
-(docs/formats/log.md section 2.2). Pure.
+(docs/internals/formats/log.md section 2.2). Pure.
 """
 
 from __future__ import annotations

@@ -66,7 +66,7 @@ class _Reset(NamedTuple):
     configuration: Entry
 
     def records(self) -> list[bytes]:
-        """The group's body, in the form of a head (docs/formats/log.md section 2.5)."""
+        """The group's body, in the form of a head (docs/internals/formats/log.md section 2.5)."""
         return [
             hard_state_record(self.hard_state),
             self.configuration.record,

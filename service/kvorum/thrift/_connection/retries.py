@@ -1,8 +1,8 @@
 """
 Whether the client of one connection retries its calls at another node.
 
-A sick node steps aside, and sends only such clients away (docs/design.md#sick-nodes). Looking at every request would be
-slow, so the first read and the first write are *screened*, and stand for the later ones.
+A sick node steps aside, and sends only such clients away (consensus/DESIGN.md#sick-nodes). Looking at every request
+would be slow, so the first read and the first write are *screened*, and stand for the later ones.
 
 An outvoted node refuses every client. There no call passes the screen, so every call is screened.
 """

@@ -1,5 +1,5 @@
 """
-Which requests a node sends away while it has stepped aside (docs/design.md#sick-nodes).
+Which requests a node sends away while it has stepped aside (consensus/DESIGN.md#sick-nodes).
 
 Only clients that are known to retry are sent away, and only once: a client that comes back has nowhere else to go.
 """

@@ -75,7 +75,7 @@ def test_backup_cut_or_changed_gives_an_error_or_the_same_data(encrypt_to, chunk
 
 @pytest.mark.needs("age", "zstd")
 def test_backup_opens_with_plain_age_and_zstd(chunks, key, tmp_path) -> None:
-    """As docs/formats/snapshot.md says."""
+    """As docs/internals/formats/snapshot.md says."""
     name = Destination(f"{tmp_path}/", encrypt_to=[RECIPIENT]).write(chunks).name
     plain = subprocess.run(["age", "--decrypt", "--identity", key, name], capture_output=True, check=True).stdout
     assert subprocess.run(["zstd", "-d"], input=plain, capture_output=True, check=True).stdout == b"".join(chunks)

@@ -1,4 +1,4 @@
-"""Time in which nobody led: what it ends, what it spares, and who waits for that (docs/design.md#downtime)."""
+"""Time in which nobody led: what it ends, what it spares, and who waits (kvorum/consensus/DESIGN.md#downtime)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What clients meet while a leader deletes keys whose time is over (docs/design.md#backlogs)."""
+"""What clients meet while a leader deletes keys whose time is over (kvorum/consensus/DESIGN.md#backlogs)."""
 
 from __future__ import annotations
 

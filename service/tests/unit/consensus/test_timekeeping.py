@@ -1,4 +1,4 @@
-"""Time on the leader: when leases and keys end, and what a renewal is worth (docs/design.md#expiry)."""
+"""Time on the leader: when leases and keys end, and what a renewal is worth (kvorum/consensus/DESIGN.md#expiry)."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ ROOT = Path(__file__).resolve().parents[4]
 @pytest.mark.slow
 def test_reference_has_every_back_end():
     """Also a class that its module only imports, and the arguments that a class inherits."""
-    page = runpy.run_path(str(ROOT / "docs/api_reference.py"))["reference"]()
+    page = runpy.run_path(str(ROOT / "docs/scripts/api_reference.py"))["reference"]()
     defined = {
         f"{path.stem}.{name}"
         for path in (ROOT / "client/kvorum_client/backends").glob("[a-z]*.py")

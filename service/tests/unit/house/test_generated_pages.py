@@ -11,14 +11,14 @@ from typer.main import get_command
 
 from kvorum.cli.commands import app
 
-DOCS = Path(__file__).resolve().parents[4] / "docs"
+SCRIPTS = Path(__file__).resolve().parents[4] / "docs/scripts"
 MARKERS = "<!-- metrics: {} (make metrics-docs) -->\n<!-- metrics: end -->\n"
 
 
 @pytest.fixture
 def script(monkeypatch):
-    """Imports a script of docs/."""
-    monkeypatch.syspath_prepend(DOCS)
+    """Imports a script of docs/scripts."""
+    monkeypatch.syspath_prepend(SCRIPTS)
     return import_module
 
 

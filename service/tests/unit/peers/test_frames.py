@@ -1,4 +1,4 @@
-"""The bytes of the handshake and of frames, as docs/formats/peer-frames.md says them."""
+"""The bytes of the handshake and of frames, as docs/internals/formats/peer-frames.md says them."""
 
 from __future__ import annotations
 

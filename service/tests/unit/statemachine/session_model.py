@@ -30,7 +30,7 @@ def maintenance_entry(index, watermark=0, idle_before_ms=0, sessions_max=100_000
 
 
 def digest(operation):
-    """Digest of an operation, as docs/formats/store.md says."""
+    """Digest of an operation, as docs/internals/formats/store.md says."""
     encoded = encode_operation(operation)
     return encoded[:1] + blake2b(encoded[1:], digest_size=15).digest()
 

@@ -1,4 +1,4 @@
-"""The bytes of docs/formats/store.md."""
+"""The bytes of docs/internals/formats/store.md."""
 
 from __future__ import annotations
 

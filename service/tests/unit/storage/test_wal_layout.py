@@ -1,4 +1,4 @@
-"""The bytes of a segment, as docs/formats/log.md gives them."""
+"""The bytes of a segment, as docs/internals/formats/log.md gives them."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
 """
-What a cache holds, oldest first; docs/formats/backends.md has the keys.
+What a cache holds, oldest first; docs/internals/formats/backends.md has the keys.
 
 A writer only appends a row to the log, so writers never conflict. A sweep counts the new rows, and evicts from the
 log's other end. The totals are kept by deadline, so an entry that expires leaves them by itself.

@@ -21,7 +21,7 @@ from kvorum.queue_metrics.metrics import DECLARED
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 PAGE = ROOT / "docs/operations/metrics.md"
 TABLE = re.compile(r"(<!-- metrics: ([\w ]+) \(make metrics-docs\) -->\n).*?(<!-- metrics: end -->)", re.DOTALL)
 """The first marker lists how the names in its table begin, without ``kvorum_``."""

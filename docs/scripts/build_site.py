@@ -17,7 +17,7 @@ from pathlib import Path
 from api_reference import reference
 from command_reference import commands
 
-ROOT = Path(__file__).resolve().parents[1]
+ROOT = Path(__file__).resolve().parents[2]
 PAGES = ROOT / "build" / "pages"
 SITE = ROOT / "build" / "site"
 ELSEWHERE = {
@@ -26,8 +26,9 @@ ELSEWHERE = {
     "helm/kvorum/README.md": "operations/chart.md",
     "e2e/bench/README.md": "benchmark.md",
     "CONTRIBUTING.md": "contributing.md",
+    "docs/scripts/site.css": "site.css",
 }
-"""Pages of the repository outside of docs/, and where they are on the site."""
+"""Files that have another place on the site than in the repository."""
 
 GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
@@ -60,7 +61,7 @@ scheme = "slate"
 def site_pages() -> dict[Path, Path]:
     """Every page and picture, and the style sheet: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
-    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), *docs.rglob("*.png"), docs / "site.css"])
+    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), *docs.rglob("*.png")])
     return {path: path.relative_to(docs) for path in files} | {
         ROOT / name: Path(place) for name, place in ELSEWHERE.items()
     }

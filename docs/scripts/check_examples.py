@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
-ROOT: Final = Path(__file__).resolve().parents[1]
+ROOT: Final = Path(__file__).resolve().parents[2]
 sys.path.append(str(ROOT / "service"))
 
 from tests.support.markdown import blocks  # noqa: E402 - the tests are not installed
