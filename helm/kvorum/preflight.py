@@ -2,7 +2,7 @@
 The chart's checks where templates have no view of the cluster: before a rollback, and for tools such as Argo CD.
 
 It makes the decisions of templates/_preflight.tpl again, and gets its messages from there. Before an upgrade, it also
-has the new image check the settings. It is part of the chart and needs only what the image of every release has.
+has the new image check the settings. It is part of the chart and also runs in the previous release's image.
 """
 
 from __future__ import annotations
@@ -23,6 +23,8 @@ import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
+
+from kvorum.core.cluster_version import NEWEST
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 SCALE = Path("/etc/kvorum-scale/replicas")
@@ -143,15 +145,6 @@ def version_of(address: str) -> int:
     return 0
 
 
-def newest_version() -> int:
-    """The newest cluster version that this image knows."""
-    try:
-        from kvorum.core.cluster_version import NEWEST  # noqa: PLC0415 - 0.1.0 lacks it
-    except ImportError:
-        return 1
-    return NEWEST
-
-
 def version_refusal(wanted: Any) -> str | None:
     """An image refuses data of a later cluster version. If no pod answers, this change may be the repair."""
     try:
@@ -159,8 +152,8 @@ def version_refusal(wanted: Any) -> str | None:
     except OSError:
         return None
     version = max(version_of(str(each[4][0])) for each in found)
-    if version > (newest := newest_version()):
-        return wanted["messages"]["version"].replace("RUNNING", str(version)).replace("NEWEST", str(newest))
+    if version > NEWEST:
+        return wanted["messages"]["version"].replace("RUNNING", str(version)).replace("NEWEST", str(NEWEST))
     return None
 
 

@@ -1,4 +1,4 @@
-"""The chart with the values of earlier releases, beside a running cluster, and in the hands of other tools."""
+"""The chart with the values of the previous release, beside a running cluster, and in the hands of other tools."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 import yaml
 
 from cluster.commands import CommandError, run
-from cluster.earlier import COMMITS, unpack
+from cluster.earlier import unpack
 from cluster.release import CHART, ROOT
 from cluster.rendering import needs_helm, notes, one_worker, render
 from kvorum.core.cluster_version import NEWEST
@@ -47,34 +47,33 @@ def pods(objects: list[dict]) -> dict[str, dict]:
 # --- --reuse-values --------------------------------------------------------------------------------------------------
 
 
-def reusing(version: str, folder: Path) -> Path:
-    """Today's chart with the values.yaml of an earlier one, which is what --reuse-values renders."""
+def reusing(folder: Path) -> Path:
+    """Today's chart with the values.yaml of the previous one, which is what --reuse-values renders."""
     chart = shutil.copytree(CHART, folder / "kvorum")
-    shutil.copy(unpack(version, folder, "helm") / "helm" / "kvorum" / "values.yaml", chart)
+    shutil.copy(unpack("0.12.0", folder, "helm") / "helm" / "kvorum" / "values.yaml", chart)
     return chart
 
 
-@pytest.mark.parametrize("version", COMMITS)
-def test_chart_with_reused_values_renders_as_with_its_own(version, tmp_path):
+def test_chart_with_reused_values_renders_as_with_its_own(tmp_path):
     """Also where only a part of a new section is given, and where false or null stand against a default."""
     values = (JOBS, "http.admin=local", "closed=false", "backup.keep=0", "podSecurityContext.runAsUser=null")
     values += ("backup.archive.enabled=true", "backup.prove.schedule=@daily", "backup.to=s3://safe/kvorum/")
     values += ("backup.credentialsSecret=keys",)
 
-    assert render(*values, chart=reusing(version, tmp_path)) == render(*values)
+    assert render(*values, chart=reusing(tmp_path)) == render(*values)
 
 
 def test_chart_has_a_default_for_every_value_that_was_added(tmp_path):
-    """A value that is neither in the first chart nor in fallback-values.yaml is missing under --reuse-values."""
+    """A value that is neither in the previous chart nor in fallback-values.yaml is missing under --reuse-values."""
 
     def paths(values: dict, above: str = "") -> set[str]:
         inner = [paths(value, f"{above}{key}.") for key, value in values.items() if isinstance(value, dict)]
         return {above + key for key in values}.union(*inner)
 
-    files = (CHART / "values.yaml", CHART / "fallback-values.yaml", reusing("0.1.0", tmp_path) / "values.yaml")
-    today, added, first = (paths(yaml.safe_load(file.read_text())) for file in files)
+    files = (CHART / "values.yaml", CHART / "fallback-values.yaml", reusing(tmp_path) / "values.yaml")
+    today, added, previous = (paths(yaml.safe_load(file.read_text())) for file in files)
 
-    assert today - first - added == set(), "run make chart-docs"
+    assert today - previous - added == set(), "run make chart-docs"
 
 
 # --- beside a running cluster ----------------------------------------------------------------------------------------
@@ -112,7 +111,7 @@ class Running:
         found = f"index (fromJson `{json.dumps(self.objects)}`)"
         lookup = r'lookup "\S+" "(StatefulSet|Pod|PersistentVolumeClaim|ConfigMap|Secret)" \S+'
         for file in (chart / "templates").glob("*.*"):
-            file.write_text(re.sub(lookup, lambda _: found, file.read_text()).replace("$root.Release.Revision", "3"))
+            file.write_text(re.sub(lookup, lambda _: found, file.read_text()))
         return chart
 
     def refusal_of_helm(self, folder: Path, *values: str) -> str | None:
@@ -138,18 +137,11 @@ class Running:
         return hook.main(json.loads(container["args"][0]) | {"headless": "127.0.0.1"})
 
 
-def of_chart(version: str, running: Running) -> Running:
-    """That chart has made the last revision, with three pods."""
-    running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
-    running.objects["kvorum-scale"] = {"data": {"replicas": "3"}}
-    return running
-
-
-@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.12.0", True), ("0.13.0", False)])
+@pytest.mark.parametrize(("version", "warned"), [("0.12.0", True), ("0.13.0", False)])
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
-    """The chart of 0.2.0 labels its objects as 0.1.0."""
+    """The label of the StatefulSet names the release that runs."""
     running = Running()
-    of_chart(version, running)
+    running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
 
     printed = notes(chart=running.chart(tmp_path))
 
@@ -264,12 +256,12 @@ def test_chart_has_three_pods_by_default():
         ((5, "3"), "Apply kubectl", "replicaCount=5", (5, "5")),
         ((5, "3"), "Apply kubectl", "replicaCount=3,scaling.mode=values", (3, "3")),
         ((5, "3"), "Update kubectl", "replicaCount=7", (7, "7")),
-        ((3, ""), "Apply", "replicaCount=5", (5, "5")),  # 0.5.0 kept no record
+        ((3, ""), "Apply", "replicaCount=5", (5, "5")),  # no record, as after the volumes have grown
         ((5, ""), "Apply", "replicaCount=3", (5, "3")),
         ((0, ""), "Apply", "replicaCount=3", (0, "3")),
         ((1, ""), "Update kubectl", "replicaCount=3", (1, "3")),
         ((5, ""), "Update kubectl", "", (5, "")),
-        ((5, ""), "Update kubectl", "replicaCount=3,scaling.mode=values", (5, "5")),  # the default of 0.5.0, reused
+        ((5, ""), "Update kubectl", "replicaCount=3,scaling.mode=values", (3, "3")),
     ],
 )
 def test_chart_scales_only_for_a_changed_count(before, history, value, after, tmp_path):
@@ -308,19 +300,6 @@ def test_notes_say_how_to_keep_the_pods_and_advise_no_shrink(record, said, tmp_p
 
     assert said in printed
     assert re.findall(r"--replicas=(\d+)", printed) == ["9" if record == "3" else "5"]
-
-
-@pytest.mark.parametrize(("status", "after"), [("failed", 5), ("deployed", 3)])
-def test_chart_takes_a_reused_default_for_no_wish_until_an_upgrade_has_succeeded(status, after, tmp_path):
-    """The first upgrade from 0.5.0 had replicaCount=5. If it failed, --reuse-values brings the 3 of 0.5.0."""
-    running = scaled("RRRRR", "5", "Update kubectl")
-    earlier = json.dumps({"replicas": 3, "record": "", "until": 2})
-    running.statefulset["metadata"]["annotations"]["kvorum.io/earlier-revision"] = earlier
-    running.objects["sh.helm.release.v1.kvorum.v2"] = {"metadata": {"labels": {"status": status}}}
-
-    (found,) = of("StatefulSet", render("replicaCount=3", chart=running.chart(tmp_path)))
-
-    assert found["spec"]["replicas"] == after
 
 
 def test_chart_lets_flux_scale_after_kubectl(tmp_path):
@@ -464,17 +443,6 @@ def test_hook_of_rollbacks_may_touch_no_other_secret():
 
     assert role["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback"
     assert {name.rstrip("0123456789") for name in names} == {"sh.helm.release.v1.kvorum.v"}
-
-
-@pytest.mark.parametrize(
-    ("states", "value", "refused"),
-    [("RRRRR", "", False), ("RRRRD", "", False), ("DRRRR", "", True), ("DRRRR", "upgrade.force=7", False)],
-)
-def test_first_upgrade_is_refused_only_if_its_rollback_would_cost_the_quorum(states, value, refused, tmp_path):
-    """The revision of 0.6.0 has three pods, and no hook."""
-    refusal = of_chart("0.6.0", scaled(states, "3", "Update kubectl")).refusal_of_helm(tmp_path, value)
-
-    assert "from 5 to 3" in refusal if refused else refusal is None
 
 
 # --- other tools -----------------------------------------------------------------------------------------------------

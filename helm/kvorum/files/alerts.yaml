@@ -373,14 +373,14 @@ groups:
           runbook_url: docs/operations/runbooks.md#kvorumvolumelow
 
       # Caches shrink from 50 % on. The second half is the size at which clients take the volume for full.
-      # Held files count as free. Nodes before 0.11.0 have no metric for them.
+      # Held files count as free.
       - alert: KvorumStoreFilling
         expr: |
           kvorum_backend_size_bytes / (kvorum_backend_quota_bytes > 0) > 0.4
           or
           kvorum_backend_size_bytes / (
-            kvorum_backend_size_bytes + (kvorum_volume_free_bytes + kvorum_backend_held_bytes or kvorum_volume_free_bytes)
-            - clamp_max(0.3 * (kvorum_backend_size_bytes + (kvorum_volume_free_bytes + kvorum_backend_held_bytes or kvorum_volume_free_bytes)), 2 ^ 30)
+            kvorum_backend_size_bytes + kvorum_volume_free_bytes + kvorum_backend_held_bytes
+            - clamp_max(0.3 * (kvorum_backend_size_bytes + kvorum_volume_free_bytes + kvorum_backend_held_bytes), 2 ^ 30)
           ) > 0.4
         for: 1m
         labels:

@@ -59,10 +59,7 @@ store, which does not fill RocksDB's share. Such a pod still gets a sixteenth of
 {{- end -}}
 {{- end -}}
 
-{{/*
-The setting cache.max_bytes; empty if a node's default of 128 MiB fits. An image before 0.8.0 ignores the setting with a
-warning.
-*/}}
+{{/* The setting cache.max_bytes; empty if a node's default of 128 MiB fits. */}}
 {{- define "kvorum.cache.maxBytes" -}}
 {{- $wanted := include "kvorum.cache.wanted" . -}}
 {{- $room := include "kvorum.cache.room" . -}}

@@ -6,10 +6,6 @@ replaces values.yaml by that of the installed chart. Both come from fallback-val
 */}}
 {{- define "kvorum.defaults" -}}
 {{- $fallbacks := .Files.Get "fallback-values.yaml" | fromYaml -}}
-{{- /* The values of 0.2.0 and later have reviewTokens, and lack quotaShare only if it was set to null. */ -}}
-{{- if hasKey .Values "reviewTokens" -}}
-{{- $_ := unset $fallbacks.storage "quotaShare" -}}
-{{- end -}}
 {{- /* A podAntiAffinity replaces the preset, also if it is null. */ -}}
 {{- if hasKey (.Values.affinity | default dict) "podAntiAffinity" -}}
 {{- $_ := set .Values "affinityPreset" "none" -}}

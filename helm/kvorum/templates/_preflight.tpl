@@ -147,36 +147,5 @@ A rollout goes downwards and waits for each pod, but it does not look at the pod
 {{- end -}}
 {{- end -}}
 
-{{/*
-No hook guards the automatic rollback to a revision of a chart before 0.7.0: (list $ STATEFULSET). Templates can't tell
-whether Helm would roll back. So this refuses only if that would cost the quorum, and otherwise gives a warning.
-*/}}
-{{- define "kvorum.preflight.earlier" -}}
-{{- $root := index . 0 -}}
-{{- $live := index . 1 -}}
-{{- $plan := $root.Values.scaling.plan -}}
-{{- $stored := dig "earlier" "replicas" $plan.replicas $plan | int -}}
-{{- if ne $stored (int $plan.replicas) -}}
-{{- $risk := printf "If this upgrade fails, an automatic rollback (--atomic, --rollback-on-failure, Flux) can change the number of pods from %d to %d, because the earlier chart has stored that number." $plan.replicas $stored -}}
-{{- $down := list -}}
-{{- $ready := 0 -}}
-{{- range until $plan.running -}}
-{{- $name := printf "%s-%d" $live.metadata.name (add . (dig "spec" "ordinals" "start" 0 $live)) -}}
-{{- if include "kvorum.isReady" (lookup "v1" "Pod" $root.Release.Namespace $name) }}{{ $ready = add1 $ready -}}
-{{- else if lt . $stored }}{{ $down = append $down $name -}}
-{{- end -}}
-{{- end -}}
-{{- $generation := toString $live.metadata.generation -}}
-{{- $outage := and (lt $stored $plan.running) (gt (mul 2 $ready) $plan.running) (ge (len $down) (max 1 (div (sub $stored 1) 2))) -}}
-{{- if and $outage (not (has (toString $root.Values.upgrade.force) (list "true" $generation))) -}}
-{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. %s Or keep the %d pods: upgrade without automatic rollback, and with %supgrade.force=%s" (join " " $down) $risk (include "kvorum.preflight.repair" $root | replace "DOWN" (join " " $down)) $plan.replicas (include "kvorum.set" $root) $generation) -}}
-{{- end -}}
-WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
-{{- end -}}
-{{- $version := dig "metadata" "labels" "app.kubernetes.io/version" "" $live -}}
-{{- if and (regexMatch "^0\\.[1-6]\\.0$" $version) (not (dig "cluster" "version_max" "" ($root.Values.config | default dict))) }} WARNING: once all pods run the new release, an automatic rollback would start an image that cannot open the data. Pin config.cluster.version_max, or upgrade without automatic rollback (docs/operations/upgrade.md#roll-back).
-{{- end -}}
-{{- end -}}
-
 {{/* Tells whether an upgrade replaces pods. */}}
 {{- define "kvorum.podTemplateHash" -}}{{ include "kvorum.podTemplate" . | fromYaml | toJson | sha256sum }}{{- end -}}

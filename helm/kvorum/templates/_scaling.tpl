@@ -8,8 +8,6 @@ Decides the number of pods, once for all templates, and sets scaling.plan:
   replicas  the number after it
   given     whether the values have a replicaCount
   record    the replicaCount that the next upgrade compares with; empty if it is not known
-  earlier   see kvorum.scaling.earlier
-  doubtful  whether replicaCount may be the default of a chart before 0.6.0, which --reuse-values passes on
 
 The record is an annotation of the StatefulSet. So it changes together with the number, also in an upgrade that fails.
 */}}
@@ -21,47 +19,16 @@ The record is an annotation of the StatefulSet. So it changes together with the 
   {{- $_ := set .Values "replicaCount" $count -}}
   {{- $_ := set .Values.scaling "plan" $plan -}}
   {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) -}}
-    {{- include "kvorum.scaling.earlier" (list $ .) -}}
     {{- include "kvorum.scaling.fromStatefulSet" (list $ .) -}}
   {{- else -}}
     {{- if .Release.IsUpgrade }}{{ include "kvorum.scaling.fromPods" . }}{{ end -}}
   {{- end -}}
   {{- if eq .Values.scaling.mode "values" -}}
-    {{- $replicas := ternary $count (max $count $plan.running) (and $given (not $plan.doubtful)) | int -}}
+    {{- $replicas := ternary $count (max $count $plan.running) $given | int -}}
     {{- $_ := set $plan "replicas" $replicas -}}
     {{- $_ := set $plan "record" (toString $replicas) -}}
   {{- end -}}
 {{- end -}}
-{{- end -}}
-
-{{/*
-Sets scaling.plan.earlier while the last successful revision is of a chart before 0.7.0, and going back to its manifest
-or to its values could change the number of pods: (list $ STATEFULSET). An annotation outlasts upgrades that fail.
-
-  replicas  the number in that revision's manifest
-  record    that revision's record
-  until     the first revision of this chart
-*/}}
-{{- define "kvorum.scaling.earlier" -}}
-{{- $root := index . 0 -}}
-{{- $live := index . 1 -}}
-{{- $earlier := dig "metadata" "annotations" "kvorum.io/earlier-revision" "{}" $live | fromJson -}}
-{{- if regexMatch "^0\\.[1-6]\\.0$" (dig "metadata" "labels" "app.kubernetes.io/version" "" $live) -}}
-  {{- $stored := lookup "v1" "ConfigMap" $root.Release.Namespace (include "kvorum.scale" $root) | dig "data" "replicas" $live.spec.replicas | int -}}
-  {{- $record := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
-  {{- $count := ternary $root.Values.replicaCount $stored $root.Values.scaling.plan.given -}}
-  {{- if or (ne $stored (int $live.spec.replicas)) (ne $stored $count) (and (not $record) (gt $stored 3)) -}}
-    {{- $earlier = dict "replicas" $stored "record" $record "until" $root.Release.Revision -}}
-  {{- end -}}
-{{- else if $earlier -}}
-  {{- $statuses := list -}}
-  {{- range untilStep (int $earlier.until) $root.Release.Revision 1 -}}
-    {{- $name := printf "sh.helm.release.v1.%s.v%d" $root.Release.Name . -}}
-    {{- $statuses = append $statuses (lookup "v1" "Secret" $root.Release.Namespace $name | dig "metadata" "labels" "status" "") -}}
-  {{- end -}}
-  {{- if or (has "deployed" $statuses) (not (has "failed" $statuses)) }}{{ $earlier = dict }}{{ end -}}
-{{- end -}}
-{{- with $earlier }}{{ $_ := set $root.Values.scaling.plan "earlier" . }}{{ end -}}
 {{- end -}}
 
 {{/* Only a replicaCount that has changed scales: (list $ STATEFULSET). */}}
@@ -70,21 +37,16 @@ or to its values could change the number of pods: (list $ STATEFULSET). An annot
 {{- $plan := (index . 0).Values.scaling.plan -}}
 {{- $live := index . 1 -}}
 {{- $running := int $live.spec.replicas -}}
-{{- $recorded := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
-{{- $former := $recorded -}}
+{{- $former := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
 {{- $changed := ne $former (toString $count) -}}
 {{- /*
-Charts before 0.6.0 kept no record. If only Helm has set the number, that number stands in for the record, but not to
-shrink: under --reuse-values, the 3 of their defaults looks like a given count. A scale to zero may leave no owner.
+The record is empty after the volumes have grown. If only Helm has set the number, that number stands in for the record,
+but not to shrink: the given count may be older than a kubectl scale. A scale to zero may leave no owner.
 */ -}}
 {{- if not $former -}}
   {{- $setByHelm := and $running $live.metadata.managedFields (not (include "kvorum.scaling.otherOwner" $live)) -}}
   {{- $changed = and $setByHelm (gt $count $running) -}}
   {{- if $setByHelm }}{{ $former = toString $running }}{{ end -}}
-{{- end -}}
-{{- if and (eq $count 3) (gt $running 3) (not (dig "earlier" "record" $recorded $plan)) -}}
-  {{- $_ := set $plan "doubtful" true -}}
-  {{- $changed = false -}}
 {{- end -}}
 {{- $_ := set $plan "running" $running -}}
 {{- if not (and $plan.given $changed) }}{{ $_ := set $plan "replicas" $running }}{{ end -}}

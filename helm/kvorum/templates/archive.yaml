@@ -11,7 +11,6 @@
 {{- add 7 (int $drain) -}}
 {{- end -}}
 
-{{- /* Variables instead of flags, because an image of 0.4.0 passes over them. */}}
 {{- define "kvorum.archive.env" -}}
 - {name: KVORUM_HEALTH_FILE, value: /dev/shm/kvorum-health}
 - {name: KVORUM_LINGER, value: {{ include "kvorum.archive.lingerSeconds" . }}s}
@@ -20,18 +19,16 @@
 {{- end }}
 {{- end -}}
 
-{{- /* An image of 0.4.0 has no kvorum.archiver, and passes both probes. */}}
 {{- define "kvorum.archive.probes" -}}
-{{- $code := "import importlib.util, runpy; importlib.util.find_spec('kvorum.archiver') and runpy.run_module('kvorum.archiver.health', run_name='__main__')" -}}
 livenessProbe:
-  exec: {command: {{ list "python" "-c" $code "alive" | toJson }}}
+  exec: {command: [python, -m, kvorum.archiver.health, alive]}
   initialDelaySeconds: 60
   periodSeconds: 60
   timeoutSeconds: 20
 {{- /* Without nodes it cannot become ready, and helm --wait would fail. */}}
 {{- if and (not .Values.diagnosticMode) (int (include "kvorum.replicas" .)) }}
 readinessProbe:
-  exec: {command: {{ list "python" "-c" $code "ready" | toJson }}}
+  exec: {command: [python, -m, kvorum.archiver.health, ready]}
   periodSeconds: 10
   timeoutSeconds: 10
 {{- end }}

@@ -7,13 +7,6 @@
 {{- include "kvorum.preflight.quorum" (list $ . $.Values.scaling.plan.replicas) }}
 {{- end }}
 {{- include "kvorum.preflight.scaling" (list $ .) }}
-{{- with include "kvorum.preflight.earlier" (list $ .) }}
-{{- /* The notes come only after a success. An unknown hook is printed before anything changes, and is never created. */}}
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  {{- include "kvorum.metadata" (list $ (include "kvorum.jobName" (list $ "warning")) dict (dict "helm.sh/hook" .) "") | nindent 2 }}
-{{- end }}
 {{- end }}
 {{- $ownRole := and .Values.rbac.create .Values.scaling.useApi }}
 {{- range $rollback := list false true }}

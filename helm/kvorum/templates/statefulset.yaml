@@ -9,9 +9,6 @@
 {{- fail "metrics.serviceMonitor.enabled and metrics.podMonitor.enabled would scrape every pod twice: choose one" }}
 {{- end }}
 {{- $annotations := dict "kvorum.io/pod-template" (include "kvorum.podTemplateHash" .) "kvorum.io/replica-count" .Values.scaling.plan.record }}
-{{- with .Values.scaling.plan.earlier }}
-{{- $_ := set $annotations "kvorum.io/earlier-revision" (toJson .) }}
-{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

@@ -821,12 +821,15 @@ tests:
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="small", pod="k-0"}', values: 315x60}
       - {series: 'kvorum_backend_quota_bytes{namespace="db", job="small", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_volume_free_bytes{namespace="db", job="small", pod="k-0"}', values: 685x60}
+      - {series: 'kvorum_backend_held_bytes{namespace="db", job="small", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="good", pod="k-0"}', values: 40x60}
       - {series: 'kvorum_backend_quota_bytes{namespace="db", job="good", pod="k-0"}', values: 100x60}
       - {series: 'kvorum_volume_free_bytes{namespace="db", job="good", pod="k-0"}', values: 900x60}
+      - {series: 'kvorum_backend_held_bytes{namespace="db", job="good", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="large", pod="k-0"}', values: 31500000000x60}
       - {series: 'kvorum_backend_quota_bytes{namespace="db", job="large", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_volume_free_bytes{namespace="db", job="large", pod="k-0"}', values: 68500000000x60}
+      - {series: 'kvorum_backend_held_bytes{namespace="db", job="large", pod="k-0"}', values: 0x60}
       - {series: 'kvorum_backend_size_bytes{namespace="db", job="held", pod="k-0"}', values: 250x60}
       - {series: 'kvorum_backend_held_bytes{namespace="db", job="held", pod="k-0"}', values: 250x60}
       - {series: 'kvorum_volume_free_bytes{namespace="db", job="held", pod="k-0"}', values: 500x60}
