@@ -48,9 +48,8 @@ def rebuild_member(target: Target, node_id: NodeId, *, trust_leader: _TrustLeade
 
 
 def _begin(client: AdminClient, node_id: int, *, trust_leader: bool) -> dict[str, Any]:
-    options = {"trust_leader": True} if trust_leader else {}  # 0.11.0 refuses this field
     try:
-        return client.post("/admin/members/rebuild", {"node_id": node_id, **options})
+        return client.post("/admin/members/rebuild", {"node_id": node_id, "trust_leader": trust_leader})
     except AdminError as problem:
         is_unavailable = problem.code == "UNAVAILABLE"
         end(AdminError(f"{problem}. {_OTHER_WAY}") if is_unavailable else problem, change=True)

@@ -23,7 +23,6 @@ from kvorum.cli.status_pages import (
     read_pages,
 )
 from kvorum.cli.target import Target, cluster
-from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
 from kvorum.observe._placement import describe_placement
@@ -137,7 +136,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     facts = [*versions, *read_consistency(pages), *access_lines(*access(pages)), *backup_lines(pages)]
     facts += scan_lines(pages)
     facts += describe_placement(find_placement(pages))
-    for line in () if like_first_release() else facts:
+    for line in facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
     for line in limit_lines(nodes, leader, pages):

@@ -99,12 +99,12 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
 
 
 def read_consistency(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """The default level of reads. It is named for each node if the nodes differ, or an earlier release doesn't tell."""
-    distinct = {page.get("read_consistency") for page in pages.values()}
-    if not any(distinct):
+    """The default level of reads. It is named for each node if the nodes differ."""
+    levels = {page["node_id"]: page["read_consistency"] for page in pages.values()}
+    distinct = set(levels.values())
+    if not distinct:
         return []
-    levels = {page["node_id"]: page.get("read_consistency") for page in pages.values()}
-    by_node = ", ".join(f"{level or 'unknown'} on node {node}" for node, level in sorted(levels.items()))
+    by_node = ", ".join(f"{level} on node {node}" for node, level in sorted(levels.items()))
     return [f"read consistency {by_node if len(distinct) > 1 else distinct.pop()}"]
 
 

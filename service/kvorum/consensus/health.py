@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.consensus.base import frames
 from kvorum.consensus.sickness.judge import HEALTHY, Facts, Judge, Verdict, Vitals
-from kvorum.consensus.sickness.waits import FLOOR_S, WINDOW_S, Meter, Sample
+from kvorum.consensus.sickness.waits import FLOOR_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
 from kvorum.core.status import Sickness
@@ -172,12 +172,7 @@ class Health:
 
     def _ask(self, now: float) -> None:
         self._ask_at = now + ASK_S
-        self._tell([peer for peer in self._contacts.greetings if self._tells(peer)], frames.VITALS, now)
-
-    def _tells(self, peer: NodeId) -> bool:
-        """Whether a peer knows these frames; 0.5.0 does not."""
-        report = self._contacts.reports.get(peer)
-        return report is not None and report.tells_vitals
+        self._tell(list(self._contacts.greetings), frames.VITALS, now)
 
     def _tell(self, peers: list[NodeId], kind: int, stamp: float) -> None:
         standing, links, now = self._standing, self._dependencies.links, self._clock()
@@ -234,8 +229,7 @@ class Health:
         self._doubt_until = now + DOUBT_S
         have_told = (peer for peer, (told_at, _) in self._contacts.vitals.items() if now - told_at < CUT_S)
         answered = (peer for peer in have_told if self._answered_question.get(peer, -inf) >= since)
-        cannot_tell = (peer for peer, report in self._contacts.reports.items() if not report.tells_vitals)
-        return frozenset((self._standing.node_id, *answered, *cannot_tell))
+        return frozenset((self._standing.node_id, *answered))
 
     def round_trip(self, peer: NodeId, trip_s: float) -> None:
         """A peer has answered a question after this time."""
@@ -262,28 +256,17 @@ class Health:
 
     def _answers(self, peer: NodeId) -> bool:
         """Whether a peer is in reach, or has not been asked for long yet."""
-        if peer not in self._contacts.greetings:
-            return False
-        return not self._is_lost(peer) or (not self._tells(peer) and self._hears_earlier_release(peer))
-
-    def _hears_earlier_release(self, peer: NodeId) -> bool:
-        """Leader and follower hear each other at each heartbeat, followers once a second, a silent node nobody."""
-        standing = self._standing
-        within_s = self._missed_s if standing.is_leader or peer == standing.leader else WINDOW_S
-        return self._age_s(peer, self._clock()) < within_s or not standing.is_participating
+        return peer in self._contacts.greetings and not self._is_lost(peer)
 
     def _peers(self, now: float) -> dict[NodeId, Vitals]:
-        """The voters that answer. An earlier release tells nothing: it is as swift as the commits are."""
-        voters = list(filter(self._answers, self._others()))
-        told = {peer: vitals for peer in voters if (vitals := self._contacts.told(peer, now)) is not None}
-        waits = dict.fromkeys(Sickness.ALL, self._meter.commit.figure(now))
-        waits[Sickness.NETWORK] = max((vitals.waits[Sickness.NETWORK] for vitals in told.values()), default=1.0)
-        return told | {peer: Vitals(waits) for peer in voters if not self._tells(peer)}
+        """The voters that answer."""
+        voters = filter(self._answers, self._others())
+        return {peer: vitals for peer in voters if (vitals := self._contacts.told(peer, now)) is not None}
 
     def _is_cut_off(self, peers: dict[NodeId, Vitals]) -> bool:
         """Whether this node misses a quorum or a leader that others hear, while the others may be a majority."""
         standing, contacts, others = self._standing, self._contacts, self._others()
-        lost = [peer for peer in others if self._is_lost(peer) and not self._answers(peer)]
+        lost = [peer for peer in others if self._is_lost(peer)]
         is_missed = any(told.leader in lost and self._misses_leader(peer, told.leader) for peer, told in peers.items())
         quorum = standing.members.quorum
         # A cut that lasts ends the connections, as the end of the other processes would.

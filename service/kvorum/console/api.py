@@ -15,7 +15,6 @@ from kvorum.console.source import BUSY, RefusedError
 from kvorum_client.errors import (
     ClientClosedError,
     KvorumError,
-    NotOfferedError,
     OutcomeUnknownError,
     PermissionDeniedError,
     UnavailableError,
@@ -150,6 +149,4 @@ def _refusal(problem: KvorumError) -> RefusedError:
         return RefusedError("unavailable", "This node passes no changes on. Make them in the console of the leader.")
     if isinstance(problem, UnavailableError | ClientClosedError):
         return RefusedError("unavailable", "The cluster does not answer this now; it may have no quorum.")
-    if isinstance(problem, NotOfferedError):
-        return RefusedError("invalid", "This needs nodes of release 0.3.0 or later.")
     return RefusedError("invalid", text)

@@ -38,6 +38,4 @@ def _of_the_leader(view: ClusterView, leader: int | None) -> dict[str, Any]:
     if answer.withholds:
         text = f"Your login does not reach the leader: that needs TLS. Open the console of node {leader}."
         raise RefusedError("unavailable", text)
-    if "caches" not in answer.overview:
-        raise RefusedError("unavailable", "The memory cache needs a leader of release 0.8.0 or later.")
     return answer.overview

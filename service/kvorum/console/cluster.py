@@ -168,7 +168,7 @@ class ClusterView:
             is_hidden = login and not self._visitor.token
         else:
             is_hidden = self._best is not None and self._best.withholds
-        if is_hidden:  # members of 0.3.0 tell them to anybody, and an answer may be from before the cluster was closed
+        if is_hidden:  # an answer may be from before the cluster was closed
             backup = view["last_backup"] and {"time_ms": view["last_backup"]["time_ms"]}
             members = [member | {"bytes": None} for member in view["members"]]
             view |= {"bytes": None, "quota_bytes": None, "last_backup": backup, "members": members, "traffic": []}

@@ -100,13 +100,8 @@ class Rebuilder:
             async with asyncio.timeout(ANSWER_S), contextlib.aclosing(self._links.fetch(node_id, request)) as answer:
                 return Report.decode(await anext(answer, b""))
         except (RemoteError, TimeoutError) as error:
-            return self._unanswered(node_id, str(error) or "it is silent")
-
-    def _unanswered(self, node_id: NodeId, cause: str) -> Refusal:
-        greeting = self._consensus.contacts.greetings.get(node_id)
-        if greeting is not None and (flaw := rules.flaw_of_release(node_id, greeting.version)):
-            return Refusal(ErrorCode.UNSUPPORTED, flaw)
-        return Refusal(ErrorCode.UNAVAILABLE, f"node {node_id} does not answer ({cause})")
+            cause = str(error) or "it is silent"
+            return Refusal(ErrorCode.UNAVAILABLE, f"node {node_id} does not answer ({cause})")
 
     async def _serve(self, request: bytes) -> AsyncIterator[bytes]:
         yield self._answer(request).encode()

@@ -44,14 +44,12 @@ class Report:
     is_ready: bool = False
     is_damaged: bool = False
     store_bytes: int = 0
-    differing: list[int] = field(default_factory=list)
-    """Only 0.11.0 fills it, which does not count as damaged when it differs. That release also requires the field."""
     receivers: list[int] = field(default_factory=list)
     """The members that draw a snapshot from this node."""
 
     def encode(self) -> bytes:
         """As JSON."""
-        return json.dumps(asdict(self)).encode()
+        return json.dumps(asdict(self) | {"differing": []}).encode()  # 0.12.0 requires that field
 
     @classmethod
     def decode(cls, data: bytes) -> Self:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import TABLE_SUFFIX, Fault, Finding
@@ -29,8 +28,6 @@ ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
     "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
 )
-FIRST_RELEASE: Final = (0, 11)
-"""Earlier releases take no part in a rebuild."""
 TOO_SOON: Final = (
     "the node was rebuilt less than a day ago, so its disk may be dying. Have the disk checked; then run kvorum "
     f"member rebuild, or {REPLACE_VOLUME}"
@@ -48,17 +45,6 @@ def is_too_soon(last_rebuild_ms: int, now_ms: int) -> bool:
     return abs(now_ms - last_rebuild_ms) < DAY_MS
 
 
-def flaw_of_release(node_id: NodeId, release: str) -> str | None:
-    """Why a node takes no part. A rollout waits for the damaged pod, so finishing the upgrade is no way out."""
-    if tuple(map(int, re.findall(r"\d{1,9}", release))) >= FIRST_RELEASE:
-        return None
-    return (
-        f"node {node_id} runs {release}, and takes no part in this rebuild. Restart node {node_id} with the new "
-        "release, and repeat the command. On Kubernetes, delete its pod by hand, because the rollout may be waiting "
-        "(docs/operations/rebuild.md#during-an-upgrade)"
-    )
-
-
 def flaw_of_files(findings: Sequence[Finding]) -> str | None:
     """A rebuild replaces only the store."""
     for finding in findings:
@@ -74,8 +60,6 @@ def flaw_of_source(source: Report, next_store_may_take_bytes: float) -> str | No
     """Why a node may not copy the store of this peer."""
     if source.is_damaged:
         return NO_HEALTHY_LEADER
-    if source.node_id in source.differing:
-        return f"node {source.node_id} runs 0.11.0, and may be outvoted. Upgrade that node, or run kvorum leader move"
     if source.store_bytes > next_store_may_take_bytes:
         return (
             f"two stores don't fit: the new one needs {source.store_bytes / 1e6:,.0f} MB, and the volume has room for "

@@ -85,12 +85,6 @@ BUGS: Final = (
         edit(_SOURCE, ("source.is_damaged", "False")),
     ),
     _bug(
-        "differing leader is copied",
-        "The scan of a source of 0.11.0 is ignored, so a minority's data become the majority's.",
-        "test_differing_leader_is_not_copied",
-        edit(_SOURCE, ("source.node_id in source.differing", "False")),
-    ),
-    _bug(
         "damaged log is kept",
         "A node counts as sound again although its log is damaged.",
         "test_damaged_log_is_refused",

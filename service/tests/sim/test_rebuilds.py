@@ -1,7 +1,6 @@
 """A node rebuilds its store, and something happens at a chosen step. `rebuild_judge` checks each switch."""
 
 import asyncio
-from dataclasses import replace
 
 import pytest
 
@@ -351,17 +350,6 @@ def test_damaged_leader_is_not_copied():
             corrupt(process)
             await asyncio.sleep(1)
         await stage.is_refused("no healthy leader")
-
-    play(story)
-
-
-def test_differing_leader_is_not_copied():
-    """A leader of 0.11.0 is not marked, and only its report tells of the difference."""
-
-    async def story(stage):
-        report = stage.leader.rebuilder.report
-        stage.leader.rebuilder.report = lambda: replace(report(), differing=[stage.leader.node_id])
-        await stage.is_refused("may be outvoted")
 
     play(story)
 

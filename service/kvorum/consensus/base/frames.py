@@ -87,9 +87,10 @@ _LEAVING: Final = 4
 _DOUBTED: Final = 8
 _BACKLOG: Final = 16
 _TELLS_VITALS: Final = 128
+"""Always set: 0.12.0 asks only such peers for their vitals."""
 _SICKNESSES: Final = (None, *Sickness.ALL)
 _DAMAGED: Final = 8
-"""A flag of VITALS. Releases up to 0.9.0 refuse an unknown sickness, so the frame names `store` beside this flag."""
+"""A flag of VITALS. The frame names the sickness `store` beside it."""
 _HAS_DAMAGE: Final = 16
 _REBUILDS: Final = 32
 
@@ -173,8 +174,6 @@ class Report:
     has_backlog: bool = False
     """As far as it knows, requests may have to wait until keys are ended that ran out during downtime."""
     fullness: Fullness = Fullness.ROOMY
-    tells_vitals: bool = True
-    """False from releases up to 0.5.0."""
 
 
 def encode_forward(term: int, first: int, items: Sequence[ForwardItem], *, resync: bool) -> list[bytes]:
@@ -331,7 +330,7 @@ def encode_report(report: Report) -> list[bytes]:
     flags = (_HAS_DATA if report.has_data else 0) | (_MAY_SERVE if report.may_serve else 0)
     flags |= (_LEAVING if report.leaving else 0) | (_DOUBTED if report.doubted else 0)
     flags |= _BACKLOG if report.has_backlog else 0
-    flags |= report.fullness << _FULLNESS_SHIFT | _TELLS_VITALS * report.tells_vitals
+    flags |= report.fullness << _FULLNESS_SHIFT | _TELLS_VITALS
     leader = -1 if report.leader is None else report.leader
     return [
         _REPORT.pack(
@@ -371,7 +370,6 @@ def decode_report(payload: bytes) -> Report:
         doubted=bool(flags & _DOUBTED),
         has_backlog=bool(flags & _BACKLOG),
         fullness=Fullness(min(flags >> _FULLNESS_SHIFT & 3, Fullness.FULL)),
-        tells_vitals=bool(flags & _TELLS_VITALS),
     )
 
 

@@ -18,7 +18,8 @@ def test_leader_of_an_earlier_release_is_named_as_holding_it_back():
 
 
 def test_read_consistency_is_named_for_each_node_during_a_rollout():
-    """A node of an earlier release doesn't tell its level, and one node may answer at two addresses."""
-    old, new = {"node_id": 0}, {"node_id": 1, "read_consistency": "local"}
-    assert read_consistency({"a": old}) == []
-    assert read_consistency({"all": new, "a": old, "b": new}) == ["read consistency unknown on node 0, local on node 1"]
+    """One node may answer at two addresses."""
+    old, new = {"node_id": 0, "read_consistency": "linearizable"}, {"node_id": 1, "read_consistency": "local"}
+    assert read_consistency({}) == []
+    said = "read consistency linearizable on node 0, local on node 1"
+    assert read_consistency({"all": new, "a": old, "b": new}) == [said]

@@ -1,5 +1,7 @@
 """What starts a rebuild, and what forbids one."""
 
+import json
+
 import pytest
 
 from kvorum.core.damage import Fault, Finding
@@ -31,20 +33,15 @@ def test_only_a_wrong_checksum_in_a_table_starts_a_rebuild(findings, starts):
 
 
 def test_source_must_be_healthy_and_small_enough():
-    """A source of 0.11.0 does not count as damaged when it differs."""
+    """A store that just fits is taken."""
     assert rules.flaw_of_source(Report(store_bytes=9), 9) is None
     assert "two stores don't fit" in rules.flaw_of_source(Report(store_bytes=9), 8)
     assert "no healthy leader" in rules.flaw_of_source(Report(is_damaged=True), 9)
-    assert "kvorum leader move" in rules.flaw_of_source(Report(differing=[0]), 9)
-    assert rules.flaw_of_source(Report(differing=[1]), 9) is None
 
 
-@pytest.mark.parametrize(
-    ("release", "is_old"), [("0.9.0", True), ("0.10.0", True), ("0.11.0", False), ("1.0.0", False)]
-)
-def test_only_a_release_without_rebuilds_must_be_replaced(release, is_old):
-    """A later release that does not answer is merely silent."""
-    assert ("delete its pod" in (rules.flaw_of_release(1, release) or "")) == is_old
+def test_report_has_the_field_that_the_previous_release_requires():
+    """Without it, a node of 0.12.0 could not rebuild from this leader."""
+    assert json.loads(Report().encode())["differing"] == []
 
 
 @pytest.mark.parametrize("fault", [Fault.CHECKSUM, Fault.READ])
@@ -53,7 +50,7 @@ def test_lasting_damage_in_the_log_leads_to_a_new_volume(fault):
     assert rules.REPLACE_VOLUME in rules.flaw_of_files([Finding("", fault, LOG)])
 
 
-@pytest.mark.parametrize("data", [b"", b"[]", b"{}", Report(differing=7).encode()])
+@pytest.mark.parametrize("data", [b"", b"[]", b"{}", Report(receivers=7).encode()])
 def test_malformed_report_is_the_peers_fault(data):
     """Any other exception would end the node that has asked."""
     with pytest.raises(RemoteError):
