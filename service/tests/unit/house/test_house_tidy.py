@@ -20,6 +20,8 @@ pytestmark = pytest.mark.needs("git")
 ROOT = Path(__file__).resolve().parents[4]
 PURE_ROOMS = ("core", "raft", "paxos", "statemachine")
 FUNCTION_LINES_MAX = 60
+SOURCES = (":!*.md", ":!*/tests/*")
+"""For git: all files but pages, whose links are relative, and tests, which make paths up."""
 
 
 @cache
@@ -164,6 +166,7 @@ def test_house_guarantees_name_tests_that_exist() -> None:
     assert [name for name in named if not any(f"/{name}/" in path for path in files)] == []
 
 
+@cache
 def _anchors(page: str) -> set[str]:
     """What a link can name on a page: its headings, as GitHub writes them."""
     headings = re.findall(r"^#+ (.+)$", markdown.prose(_text(page)), re.MULTILINE)
@@ -185,6 +188,46 @@ def test_house_links_between_pages_lead_somewhere() -> None:
                 broken.append(f"{path}: {target}#{anchor}")
 
     assert broken == []
+
+
+@pytest.mark.slow
+def test_house_pages_that_sources_name_exist() -> None:
+    """A message, an alert or a comment names a page that exists, and a heading of it if it names one."""
+    pages = {path: path for path in _files(".md")}
+    pages |= {path.split("/", depth)[-1]: path for path in _files("/DESIGN.md") for depth in (1, 2)}
+    found = subprocess.check_output(
+        ["git", "grep", "-IoE", r"(docs/[a-z/-]+|[a-z_/]+/DESIGN)\.md(#[a-z0-9_-]+)?", "--", *SOURCES],
+        cwd=ROOT,
+        text=True,
+    )
+    named = re.findall(r"^(.+):([^#\n]+)#?(.*)$", found, re.MULTILINE)
+
+    assert ("helm/kvorum/files/alerts.yaml", "docs/operations/runbooks.md", "kvorumnoleader") in named
+    assert [
+        f"{path}: {page}#{anchor}"
+        for path, page, anchor in named
+        if page not in pages or (anchor and anchor not in _anchors(pages[page]))
+    ] == []
+
+
+def _without_comments(path: str) -> str:
+    """The strings of a module without its docstrings, or the lines of another file that are no comments."""
+    if not path.endswith(".py"):
+        return re.sub(r"(?m)^\s*(#|//).*", "", _text(path))
+    nodes = list(ast.walk(_tree(path)))
+    docstrings = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    return "\n".join(str(node.value) for node in nodes if isinstance(node, ast.Constant) and node not in docstrings)
+
+
+@pytest.mark.slow
+def test_house_messages_lead_to_pages_for_users() -> None:
+    """In what is shipped, only comments and pages name the notes for contributors."""
+    notes = re.compile(r"docs/internals/|DESIGN\.md")
+    shipped = [*_modules(), *(path for path in _files("") if path.startswith(("helm/", "service/kvorum/console/")))]
+    naming = [path for path in shipped if (ROOT / path).resolve().suffix != ".md" and notes.search(_text(path))]
+
+    assert naming
+    assert [path for path in naming if notes.search(_without_comments(path))] == []
 
 
 @pytest.mark.slow
