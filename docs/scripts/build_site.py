@@ -30,6 +30,13 @@ ELSEWHERE = {
 }
 """Files that have another place on the site than in the repository."""
 
+NOTES = {
+    ".".join(path.parent.relative_to(ROOT / part).parts): path
+    for part in ("service", "client")
+    for path in sorted((ROOT / part).glob("kvorum*/**/DESIGN.md"))
+}
+"""The design notes of each package that has some."""
+
 GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
 
@@ -62,9 +69,9 @@ def site_pages() -> dict[Path, Path]:
     """Every page and picture, and the style sheet: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
     files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), *docs.rglob("*.png")])
-    return {path: path.relative_to(docs) for path in files} | {
-        ROOT / name: Path(place) for name, place in ELSEWHERE.items()
-    }
+    pages = {path: path.relative_to(docs) for path in files}
+    pages |= {ROOT / name: Path(place) for name, place in ELSEWHERE.items()}
+    return pages | {path: Path(f"notes/{package}.md") for package, path in NOTES.items()}
 
 
 def with_site_links(text: str, page: Path, pages: dict[Path, Path]) -> str:
@@ -102,8 +109,9 @@ def section(title: str, members: list[str]) -> str:
 
 
 def navigation(contents: str) -> str:
-    """The tabs of the site, as TOML: the contents, the guide, the reference, and the notes for contributors."""
-    return ", ".join(['{ "Contents" = "index.md" }', *entries(contents, "##")])
+    """The tabs of the site, as TOML: the contents, their parts, and the design notes."""
+    notes = section("Design notes", [f'{{ "{package}" = "notes/{package}.md" }}' for package in NOTES])
+    return ", ".join(['{ "Contents" = "index.md" }', *entries(contents, "##"), notes])
 
 
 def main() -> int:
