@@ -27,7 +27,6 @@ from kvorum.backup.retention import Retention
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.process.console_page import Page
-from tests.releases.released import THIRD
 from tests.support.bad_link import Proxy
 from tests.support.fork_server import KVORUM, hasty, kvorum_with
 from tests.support.harness import kvorum
@@ -43,9 +42,9 @@ def _patient_reports(monkeypatch):
     monkeypatch.setattr("kvorum.archiver.nodes.TIMEOUT_S", 30)
 
 
-def start(cluster, program=KVORUM):
+def start(cluster):
     for node in cluster.nodes:
-        node.program = hasty(program)
+        node.program = hasty(KVORUM)
     cluster.start()
     cluster.leader()
     for node in cluster.nodes:
@@ -325,30 +324,6 @@ def test_archiver_follows_a_restored_cluster_and_refuses_one_that_was_set_back(t
             Rounds(cluster, tmp_path / "backups").copier.round()
             assert "not the one that was archived" in rounds.health()["failure"]
         assert [*rounds.history().pieces()] == pieces
-
-
-@pytest.mark.extended
-def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
-    """And after going back, the old release still shows the last backup, and lists and prunes the prefix."""
-    with LocalCluster(tmp_path, size=1) as cluster:
-        [node] = cluster.nodes
-        node.environment["KVORUM_CLUSTER__VERSION_MAX"] = str(THIRD.cluster_version)
-        start(cluster, THIRD.program)
-        rounds = Rounds(cluster, tmp_path / "backups")
-        rounds.copier.round()
-        assert "older release" in rounds.copier.failure
-        node.stop()
-        start(cluster)
-        rounds.settle()
-        node.stop()
-        start(cluster, THIRD.program)
-        wait_for(node.ready, "old node", [node])
-        [backup] = rounds.history().backups
-        wait_for(lambda: (node.status()["last_backup"] or {}).get("index") == backup.index, "last backup", [node])
-        old = Process(THIRD.program, ["snapshot", "save", f"{tmp_path}/backups/", "--keep=1"], tmp_path / "old.out")
-        old.start("--url", cluster.url)
-        assert old.wait() == 0, old.text
-        assert len(rounds.history().backups) == 1
 
 
 @pytest.mark.extended

@@ -15,7 +15,7 @@ import kvorum
 from kvorum_client import ClientClosedError, KvorumClient
 from kvorum_client._calls import fence
 from kvorum_client._topology.leader import LeaderTracker
-from tests.releases.released import FIFTH
+from tests.releases.released import PREVIOUS
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import eventually
 from tests.support.wire import Incomplete, Reader
@@ -117,8 +117,9 @@ def today(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def without_fences(tmp_path_factory):
-    cluster = Cluster(tmp_path_factory.mktemp("fifth"), 1)
-    cluster.nodes[0].program = FIFTH.program
+    """At cluster version 8, as a `file:` directory that a process of 0.12.0 owns."""
+    cluster = Cluster(tmp_path_factory.mktemp("previous"), 1, "[cluster]\nversion_max = 8\n")
+    cluster.nodes[0].program = PREVIOUS.program
     with shared(cluster):
         yield cluster.nodes[0]
 
@@ -238,7 +239,7 @@ async def test_read_after_a_timeout_tells_the_fate_of_the_write(delay):
     ids=["today", "without_fences"],
 )
 async def test_flood_of_cancelled_writes_takes_one_fence(delay, url, request_name, requests):
-    """On an older node each of them takes an empty commit."""
+    """Below cluster version 9, each of them takes an empty commit."""
     async with kvorum.connect_async(url) as db:
         await db.set("warm", 1)
         await give_up(delay, *(db.set(("k", number), LATE.decode()) for number in range(100)))

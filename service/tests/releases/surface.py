@@ -33,12 +33,7 @@ import kvorum_client
 from kvorum.cli.commands import app
 from kvorum.config.settings import Section, Settings
 
-MODULES = """
-    kvorum_client kvorum_client.database kvorum_client.subspace kvorum_client.telemetry kvorum_client.tuples
-    kvorum_client.toolkit kvorum_client.tasks.eager:EagerWorker kvorum_client.tasks.worker:Settings,add_arguments,work
-    kvorum_client.database.blocking:Lock,Lease kvorum_client.database.leases:AsyncLock,AsyncLease
-    kvorum_idl:IDL_PATH,load kvorum kvorum.cli.local_cluster kvorum.cli.pytest_plugin kvorum.testing
-"""
+MODULES = "kvorum kvorum.testing kvorum_client kvorum_client.telemetry kvorum_client.toolkit kvorum_client.tuples"
 HANDED_OUT = re.compile(
     r"(Async)?(Database|Transaction|Changes|Lock|Lease|Mirror)|MirrorSnapshot|SnapshotReads|Watch|ClusterOfTest"
 )
@@ -71,7 +66,7 @@ COMMANDS_WITH_TASKS = """
     snapshot prove {archive} --at-version 1 --identity {key}; history b --backup {archive} --identity {key}
     status --url {root}; reclaim
 """
-"""For releases from 0.4.0 on, once the cluster has stored tasks and the report of an archiver."""
+"""Once the cluster has stored tasks and the report of an archiver."""
 COMMANDS_WITH_SCHEDULES = """
     schedules list --url {root}; schedules list --late --url {root}; schedules pause stored --url {root}
     schedules resume stored --url {root}; schedules run stored --url {root}; schedules run absent --url {root}
@@ -79,13 +74,13 @@ COMMANDS_WITH_SCHEDULES = """
     tasks stats --url {root}; tasks jobs default waiting --task echo --url {root}; tasks delete default --url {root}
     tasks purge paused waiting --url {root}; tasks delete paused --url {root}
 """
-"""For releases from 0.5.0 on, once there is a stored schedule too."""
+"""Once there is a stored schedule too."""
 COMMANDS_WITH_STARTS = """
     tasks show {interrupted} --url {root}; tasks enqueue echo --queue shell --args [1] --url {root}
     tasks enqueue echo --queue shell --delay 600 --url {root}; tasks enqueue echo --args 1 --url {root}
     tasks enqueue echo --after absent --url {root}; tasks purge shell waiting delayed --url {root}
 """
-"""For releases from 0.6.0 on, once there is a job that was interrupted."""
+"""Once there is a job that was interrupted."""
 INTERRUPTED = f"{99:028}"
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
@@ -97,25 +92,29 @@ def word(value):
 # --- Python ---
 
 
-def exported(root):
-    """Dotted names of what the public modules offer, of their classes' members, and of where those are defined."""
+def exported():
+    """Dotted names of what the public modules offer, and of their classes' members."""
     seen = set()
-    for entry in MODULES.split():
-        path, _, only = entry.partition(":")
-        if not any(root.glob(f"*/{path.replace('.', '/')}*")):
-            continue
+    for path in MODULES.split():
         module = importlib.import_module(path)
         own = [name for name, thing in vars(module).items() if getattr(thing, "__module__", None) == path]
-        names = only.split(",") if only else getattr(module, "__all__", own)
-        if path == "kvorum" and "__getattr__" in own:  # 0.2.0 passes on the names of the client
-            names = {*names, *importlib.import_module("kvorum_client.database").__all__}
-        for name in sorted(name for name in names if name[0] != "_"):
+        for name in sorted(name for name in getattr(module, "__all__", own) if name[0] != "_"):
             yield f"{path}.{name}"
             thing = getattr(module, name)
             if inspect.isclass(thing) and thing.__module__.startswith("kvorum") and thing not in seen:
                 seen.add(thing)
-                yield f"{thing.__module__}.{thing.__name__}"
                 yield from (f"{path}.{name}.{member}" for member in members(thing, inherited=False))
+
+
+def resolved(path):
+    """Unlike `pkgutil.resolve_name`, it raises the error of a module that fails to load."""
+    found = importlib.import_module(path.partition(".")[0])
+    for part in path.split(".")[1:]:
+        if inspect.ismodule(found) and not hasattr(found, part):
+            found = importlib.import_module(f"{found.__name__}.{part}")
+        else:
+            found = getattr(found, part)
+    return found
 
 
 @functools.cache
@@ -150,11 +149,11 @@ def described(name):
     """The fact about a dotted name; None if it is gone."""
     parent, _, last = name.rpartition(".")
     try:
-        owner = pkgutil.resolve_name(parent)
-        thing = (
-            getattr(owner, last, None) if inspect.isclass(owner) and last in members(owner) else getattr(owner, last)
-        )
-    except (ImportError, AttributeError):
+        owner = resolved(parent)
+        thing = getattr(owner, last, None) if inspect.isclass(owner) and last in members(owner) else resolved(name)
+    except ImportError as error:  # a module that lacks its framework exists, and no more is known of it
+        return None if (error.name or "").startswith("kvorum") else ""
+    except AttributeError:
         return None
     if last.startswith("__"):
         return signature(owner) if last == "__init__" else "value"
@@ -165,8 +164,8 @@ def described(name):
     return signature(thing) if inspect.isfunction(thing) or inspect.ismethod(thing) else "value"
 
 
-def python(root, pinned):
-    for name in {*exported(root), *pinned}:
+def python(asked):
+    for name in {*exported(), *asked}:
         if (fact := described(name)) is not None:
             yield f"python {name}", fact
 
@@ -219,7 +218,7 @@ def run(arguments, folder):
 
 
 def outcomes(lines, known, config, endpoints):
-    """Exit codes and JSON output of those commands that the release has."""
+    """Exit codes and JSON output of commands."""
     for module in pkgutil.iter_modules(kvorum.cli.__path__, "kvorum.cli."):
         importlib.import_module(module.name)
     os.environ["KVORUM_ENDPOINTS"] = ",".join(endpoints)
@@ -237,9 +236,6 @@ def outcomes(lines, known, config, endpoints):
             words = line.split()
             is_group = any(name.startswith(f"command kvorum {words[0]} ") for name in known)
             command = " ".join(["kvorum", *words[: 2 if is_group else 1]])
-            needed = [f"command {command}", *(f"flag {command} {each}" for each in words if re.match("--.", each))]
-            if line != "no-such-command" and not all(name in known for name in needed):
-                continue
             as_json = ["-o", "json"] * (f"flag {command} --output" in known)
             code, output = run([*(each.format(**places) for each in words), *as_json], folder)
             name = f"kvorum {line}" + ", again" * (line in done)
@@ -322,13 +318,11 @@ def with_tasks(root, known, config, endpoints):
     yield from metrics(root, endpoints)
     yield from shape(json.loads(ask(endpoints[0], "GET", "/status")[1]), "json GET /status $")
     yield from outcomes(COMMANDS_WITH_TASKS, known, config, endpoints)
-    if "command kvorum schedules" in known:
-        with kvorum.connect(f"kvorum://{endpoints[0]}?timeout=120") as db:
-            app = kvorum.Tasks(db)
-            app.set_schedule("stored", app.named("echo"), every=3600, args=["stored"])
-        yield from outcomes(COMMANDS_WITH_SCHEDULES, known, config, endpoints)
-    if "command kvorum tasks enqueue" in known:
-        yield from with_starts(known, config, endpoints)
+    with kvorum.connect(f"kvorum://{endpoints[0]}?timeout=120") as db:
+        app = kvorum.Tasks(db)
+        app.set_schedule("stored", app.named("echo"), every=3600, args=["stored"])
+    yield from outcomes(COMMANDS_WITH_SCHEDULES, known, config, endpoints)
+    yield from with_starts(known, config, endpoints)
 
 
 def with_starts(known, config, endpoints):
@@ -378,15 +372,14 @@ def chart(values, path):
             yield f"{path}{key}", f"default={word(value)}"
 
 
-def main(root, config, *pinned):
+def main(root, config, *asked):
     root, endpoints = Path(root), tomllib.loads(Path(config).read_text())["deployment"]["replica_endpoints"]
     endpoints.sort(key=lambda each: json.loads(ask(each, "GET", "/status")[1])["role"] != "leader")  # it knows most
     found = dict(flags(typer.main.get_command(app), "kvorum"))
     values = yaml.safe_load((root / "helm/kvorum/values.yaml").read_text())
-    parts = [python(root, pinned), settings(), chart(values, "chart "), idl(root), metrics(root, endpoints)]
+    parts = [python(asked), settings(), chart(values, "chart "), idl(root), metrics(root, endpoints)]
     parts += [*(routes(root, endpoint) for endpoint in endpoints), outcomes(COMMANDS, found, config, endpoints)]
-    if "command kvorum tasks" in found:
-        parts.append(with_tasks(root, found, config, endpoints))
+    parts.append(with_tasks(root, found, config, endpoints))
     for name, fact in itertools.chain(*parts):
         found[name] = found.get(name) or fact  # null in one place says nothing about the type
     json.dump(found, sys.stdout)

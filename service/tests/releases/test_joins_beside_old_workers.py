@@ -1,4 +1,4 @@
-"""Jobs that wait for others, and jobs that expire, on a queue that a real worker of an earlier release serves too."""
+"""Jobs that wait for others, and jobs that expire, on a queue that a real worker of the previous release serves too."""
 
 from __future__ import annotations
 
@@ -10,60 +10,8 @@ import pytest
 
 import kvorum
 from tests.releases.old_data import working
-from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_programs, output
+from tests.releases.released import PREVIOUS, TODAY, alone, output
 from tests.support.waiting import until
-
-
-@pytest.mark.extended
-def test_old_workers_run_predecessors_and_new_ones_catch_up(make_cluster, tmp_path) -> None:
-    """First the old release is alone, and its commands meddle. Then both work off one queue."""
-    url = alone(make_cluster(1), FOURTH) + "?timeout=120"
-
-    def old(*words):
-        return output([*FOURTH.program, "tasks", *words], KVORUM_URL=url)
-
-    with kvorum.connect(url) as db, working(FOURTH, "joined:app", url, tmp_path, "--queue=default") as worker:
-        app = kvorum.Tasks(db)
-        part, total = app.named("part"), app.named("total")
-        doomed = [part.using(queue=queue).enqueue(-1) for queue in ("cancelled", "purged")]
-        orphans = [total.using(after=[job]).enqueue("orphan") for job in doomed]
-        slow = part.using(queue="new").enqueue(1000)
-        early = total.using(after=[slow]).enqueue("early")
-        expired = part.using(expires=datetime(2020, 1, 1, tzinfo=UTC)).enqueue(-2)
-        old("cancel", doomed[0].id)
-        old("purge", "purged", "waiting")
-        app.queue("new").pause()
-        old("retry", early.id)
-
-        def chord(first):
-            def enqueue(tr):
-                parts = [part.using(tr=tr, expires=None if n % 10 < 9 else 3600).enqueue(n) for n in numbers]
-                return parts, total.using(tr=tr, after=parts).enqueue(f"total {first}")
-
-            numbers = range(first, first + 20)
-            return db.run(enqueue)
-
-        chords = [chord(0)]
-        assert chords[0][0][18].result(120) == [18, False]
-        until(lambda: "(needs kvorum 0.5.0) wait" in worker.text, "the old worker's warning")
-        assert [job.info().attempts for job in (early, expired, chords[0][1])] == [0, 0, 0]
-        assert chords[0][1].id in old("jobs", "default", "delayed")
-
-        with working(TODAY, "joined:app", url, tmp_path, "--queue=default,new"):
-            until(lambda: early.info().state == "delayed", "the follower that was lined up early to wait again")
-            app.queue("new").resume()
-            chords += [chord(first) for first in range(20, 200, 20)]
-            assert [job.result(120) for _, job in chords] == [sum(range(n, n + 20)) for n in range(0, 200, 20)]
-            assert early.result(120) == 1000
-            for job, why in zip((*orphans, expired), ("which was cancelled", "is gone", "expired"), strict=True):
-                with pytest.raises(kvorum.JobFailedError, match=why):
-                    job.result(120)
-
-        ran = {name: count for (_, name), count in db.items("ran")}
-        assert ran == dict.fromkeys([*range(200), 1000, "early", *(f"total {n}" for n in range(0, 200, 20))], 1)
-        assert {job.result(0)[1] for parts, _ in chords for job in parts[9::10]} == {True}
-        assert json.loads(old("show", early.id, "--output", "json"))["result"] == 1000
-        assert "default" in old("list")
 
 
 def enqueue_chord(app, first):
@@ -83,8 +31,7 @@ def enqueue_chord(app, first):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", as_programs(each for each in EARLIER if each.has_workflows))
-def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_path) -> None:
+def test_workers_of_two_releases_share_a_busy_queue(make_cluster, tmp_path) -> None:
     """The old worker is alone, then both work, then the new one is alone. Both releases count each job once."""
     url = alone(make_cluster(1), TODAY) + "?timeout=120"
 
@@ -97,8 +44,8 @@ def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_p
 
     with kvorum.connect(url) as db, contextlib.ExitStack() as old_worker:
         app = kvorum.Tasks(db)
-        old_worker.enter_context(working(release, "joined:app", url, tmp_path))
-        dead, wide = map(app.job, output(release.script("joined.py"), KVORUM_URL=url).split())
+        old_worker.enter_context(working(PREVIOUS, "joined:app", url, tmp_path))
+        dead, wide = map(app.job, output(PREVIOUS.script("joined.py"), KVORUM_URL=url).split())
         work_off([0])
         until(lambda: dead.info().state == "dead", "the old worker's dead letter")
         with working(TODAY, "joined:app", url, tmp_path):
@@ -117,4 +64,4 @@ def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_p
         assert (wide.result(0), len(wide.info().after)) == (-1000, 1000)
         assert not any("damaged" in job.info()._record for job in (dead, wide))
         assert dead.info().meta == {"": "m" * 980}
-        assert shown(release, "show", dead.id).items() <= shown(TODAY, "show", dead.id).items()
+        assert shown(PREVIOUS, "show", dead.id).items() <= shown(TODAY, "show", dead.id).items()

@@ -11,7 +11,7 @@ from pyrage import x25519
 import kvorum
 from tests.releases.old_archives import archiving, exported
 from tests.releases.old_data import command, standalone
-from tests.releases.released import EARLIER, TODAY, as_further_data, as_programs, output
+from tests.releases.released import EARLIER, PREVIOUS, TODAY, as_further_data, output
 
 WITH_ARCHIVES = [each for each in EARLIER if each.has_tasks]
 each_release = pytest.mark.parametrize("release", WITH_ARCHIVES, ids=str)
@@ -82,16 +82,15 @@ def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_pat
 
 
 @pytest.mark.parametrize(("old", "pinned"), [("archiver", False), ("archiver", True), ("node", True)])
-@pytest.mark.parametrize("release", as_programs(WITH_ARCHIVES))
-def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, pinned, make_cluster, tmp_path) -> None:
+def test_archivers_of_two_releases_go_on_with_one_prefix(old, pinned, make_cluster, tmp_path) -> None:
     """The archiver is upgraded after the node, or before it and rolled back. With a pin, both releases restore."""
     cluster, prefix = make_cluster(1), f"{tmp_path}/backups/"
     node = standalone(cluster, cluster.data_directory(0))
     node.program, *archivers = (
-        (TODAY.program, release, TODAY) if old == "archiver" else (release.program, TODAY, release)
+        (TODAY.program, PREVIOUS, TODAY) if old == "archiver" else (PREVIOUS.program, TODAY, PREVIOUS)
     )
     if pinned:
-        node.environment["KVORUM_CLUSTER__VERSION_MAX"] = str(release.cluster_version)
+        node.environment["KVORUM_CLUSTER__VERSION_MAX"] = str(PREVIOUS.cluster_version)
     node.start()
     with kvorum.connect(f"kvorum://{node.endpoint}/shop?timeout=120") as db:
         for archiver in archivers:
@@ -102,5 +101,5 @@ def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, pinned, m
 
     assert shop_in(prefix) == wanted
     if pinned:
-        assert exported(output([*release.program, "export", "--backup", prefix, "--subspace", "shop"])) == wanted
+        assert exported(output([*PREVIOUS.program, "export", "--backup", prefix, "--subspace", "shop"])) == wanted
     assert len(listed(prefix)["windows"]) == 1

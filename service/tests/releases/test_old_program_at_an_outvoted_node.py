@@ -1,10 +1,10 @@
-"""A program of an earlier release leaves an outvoted node."""
+"""A program of the previous release leaves an outvoted node."""
 
 import asyncio
 
 import pytest
 
-from tests.releases.released import TODAY, TWELFTH, as_programs, output
+from tests.releases.released import PREVIOUS, TODAY, output
 from tests.support.damage import OFTEN, fill, key_of, outvote
 
 pytestmark = pytest.mark.process
@@ -24,7 +24,7 @@ asyncio.run(main())
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", as_programs([TWELFTH, TODAY]))
+@pytest.mark.parametrize("release", [PREVIOUS, TODAY], ids=str)
 async def test_program_that_knows_only_the_outvoted_node_goes_on(make_cluster, release):
     """It finds the key that this node lacks, although a sound node is down."""
     cluster = make_cluster(3, OFTEN, patient=False)

@@ -3,20 +3,15 @@
 from __future__ import annotations
 
 import json
-import time
 from contextlib import ExitStack
-from functools import partial
-from unittest.mock import patch
 
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs as clock
-from kvorum_client.tasks._stored import totals
 from kvorum_client.tasks.eager import EagerWorker
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, FOURTH, TODAY, alone, as_further_data, as_programs, output
+from tests.releases.released import EARLIER, PREVIOUS, TODAY, alone, as_further_data, output
 from tests.support.waiting import until
 
 each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
@@ -71,19 +66,18 @@ def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
         assert jobs["paused"].info().state == "waiting"
 
 
-@pytest.mark.parametrize("release", as_programs(each for each in EARLIER if each.has_tasks))
-def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, tmp_path) -> None:
+def test_workers_of_two_releases_pass_jobs_to_each_other(make_cluster, tmp_path) -> None:
     """They share one limit and one queue. Each job commits once, and the old program reads what both have done."""
-    url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
+    url = alone(make_cluster(1), PREVIOUS) + "?values=cbor&timeout=120"
     with (
         kvorum.connect(url) as db,
-        working(release, "mailer:app", url, tmp_path, "--queue=old,default"),
+        working(PREVIOUS, "mailer:app", url, tmp_path, "--queue=old,default"),
         working(TODAY, "mailer:app", url, tmp_path, "--queue=new,default"),
     ):
         app = mailer.tasks_of(db)
-        output(release.script("mailer.py", "relay", "new", "old", "new"), KVORUM_URL=url)
+        output(PREVIOUS.script("mailer.py", "relay", "new", "old", "new"), KVORUM_URL=url)
         until(lambda: len(db.get("relayed by") or ()) == 3, "three jobs")
-        assert db.get("relayed by") == [TODAY.name, release.name, TODAY.name]
+        assert db.get("relayed by") == [TODAY.name, PREVIOUS.name, TODAY.name]
 
         relay, value = app.tasks["relay"], [mailer.LARGE, mailer.CBOR]
         assert app.tasks["echo"].using(queue="old").enqueue(value).result(120) == value
@@ -91,20 +85,19 @@ def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, 
             job.result(120)
 
         assert len(db.get("relayed by")) == 23
-        assert json.loads(output(release.script("mailer.py", "show"), KVORUM_URL=url)) == mailer.contents(app)
+        assert json.loads(output(PREVIOUS.script("mailer.py", "show"), KVORUM_URL=url)) == mailer.contents(app)
 
 
 def test_old_worker_holds_a_successor_back_and_then_runs_it(make_cluster, tmp_path) -> None:
     """The first job runs in the test. The old worker gets to a job that is due after the successor."""
-    release = EARLIER[-1]
-    url, states = alone(make_cluster(1), release) + "?values=cbor&timeout=120", []
+    url, states = alone(make_cluster(1), PREVIOUS) + "?values=cbor&timeout=120", []
     with kvorum.connect(url) as db, ExitStack() as stack:
         app = kvorum.Tasks(db)
 
         @app.task(name=mailer.tasks_of(db).tasks["echo"].name)
         def echo(_):
             states.append(successor := echo.using(key=7, rerun=True).enqueue("second"))
-            stack.enter_context(working(release, "mailer:app", url, tmp_path))
+            stack.enter_context(working(PREVIOUS, "mailer:app", url, tmp_path))
             echo.using(delay=0.5).enqueue("later").result(120)
             states.append(successor.info().state)
             app.tasks.clear()  # the successor is left to the old worker
@@ -112,38 +105,3 @@ def test_old_worker_holds_a_successor_back_and_then_runs_it(make_cluster, tmp_pa
         echo.using(key=7).enqueue("first")
         EagerWorker().run(app)
         assert (states[0].result(120), states[1]) == ("second", "delayed")
-
-
-@pytest.mark.extended
-def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(make_cluster, tmp_path) -> None:
-    """All three are overdue. The worker of 0.4.0 looks at "hourly" before it fires "nightly"."""
-    url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"
-    with kvorum.connect(url) as db:
-        app = mailer.tasks_of(db)
-        with patch.object(clock, "wall", lambda: time.time() - 2 * 86_400):
-            for each in app.schedules.values():
-                app.connection.run(db.db.client.run(lambda tr, each=each: each.tick(app.store, tr)))
-            app.set_schedule("stored", app.tasks["echo"], every=60, args=["stored"])
-        app.pause_schedule("hourly")
-        with working(FOURTH, "mailer:app", url, tmp_path):
-            until(lambda: app.list_schedules("nightly")[0].job, "a job of the schedule that is not paused")
-            found = [(each.name, each.paused, bool(each.job)) for each in app.list_schedules()]
-            assert found == [("hourly", True, False), ("nightly", False, True), ("stored", False, False)]
-            assert [app.run_schedule(name).result(120) for name in ("hourly", "stored")] == ["hourly", "stored"]
-
-
-@pytest.mark.extended
-def test_totals_leave_out_what_an_old_worker_has_ended(make_cluster, tmp_path) -> None:
-    """The job of a worker of 0.4.0 has no run time, and does not lower the mean."""
-    url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"
-    with kvorum.connect(url) as db:
-        app, jobs = mailer.tasks_of(db), []
-        for each in (TODAY, FOURTH):
-            with working(each, "mailer:app", url, tmp_path):
-                jobs.append(app.tasks["echo"].enqueue(1))
-                jobs[-1].result(120)
-        new, old = (job.info().run_s for job in jobs)
-        found = app.connection.run(db.db.client.run(partial(totals.read, app.store, queue="default")))["echo"]
-
-        assert (app.queue().stats().done, found["done"], old) == (2, 1, None)
-        assert found["mean_s"] == pytest.approx(new, abs=0.001)

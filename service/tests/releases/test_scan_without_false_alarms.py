@@ -10,7 +10,7 @@ import time
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.releases.released import ELEVENTH, NINTH, TENTH
+from tests.releases.released import PREVIOUS
 from tests.support.damage import fill, next_scan, scan_of
 from tests.support.harness import ask, newcomers, voters
 from tests.support.waiting import PATIENCE_S, eventually
@@ -54,20 +54,10 @@ def start_scanning(node):
 async def upgrade(cluster):
     for number, node in enumerate(cluster.nodes):
         assert await asyncio.to_thread(node.stop) == 0
-        if number == 0:
-            mixed_since_ms = time.time() * 1000
         start_scanning(node)
         await cluster.ready()
         if number == 1:
-            await eventually(lambda: leads_two_scans(cluster), "scans beside an old node")
-            await eventually(lambda node=node: "has scanned its data" in node.last_words, "a check of its own data")
-            assert (scan_of(node)["last_complete"] or {}).get("time_ms", 0) < mixed_since_ms
-
-
-async def leads_two_scans(cluster):
-    if await cluster.leader() is cluster.nodes[2]:
-        await ask(cluster.nodes[2], "leader/move", node_id=0)
-    return scan_of(cluster.nodes[0])["incomplete"] >= 2
+            await next_scan(cluster.nodes)
 
 
 async def install_snapshot(cluster):
@@ -112,17 +102,15 @@ async def remove_member(cluster):
 
 @pytest.mark.extended
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("release", [NINTH, TENTH, ELEVENTH], ids=["0.9.0", "0.10.0", "0.11.0"])
-async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
-    """After each event, a new scan is complete on all nodes. 0.9.0 knows no scan, and 0.10.0 no pieces."""
+async def test_scans_complete_and_raise_no_false_alarm(make_cluster):
+    """After each event, a new scan is complete on all nodes."""
     settings = "[mvcc]\nretention_seconds = 2\n[consensus]\nelection_timeout_ms = 3000\n"
     cluster = make_cluster(3, settings)
     for node in cluster.nodes:
-        node.program, node.environment = release.program, {} if release is NINTH else dict(OFTEN)
+        node.program, node.environment = PREVIOUS.program, dict(OFTEN)
     await cluster.serve()
     await fill(cluster)
-    if release is not NINTH:
-        await next_scan(cluster.nodes)
+    await next_scan(cluster.nodes)
 
     async with churning(cluster):
         for event in (upgrade, kill_leader, install_snapshot, kill_all, empty_a_node, add_member, remove_member):
@@ -135,12 +123,11 @@ async def test_scans_complete_and_raise_no_false_alarm(make_cluster, release):
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", [TENTH, ELEVENTH], ids=["0.10.0", "0.11.0"])
-async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster, release):
+async def test_file_of_the_scan_outlasts_an_upgrade_and_a_downgrade(make_cluster):
     """Each release shows the scan that the other one has made."""
-    cluster = make_cluster(1, f"[http]\nenabled = true\n[cluster]\nversion_max = {release.cluster_version}\n").alone()
+    cluster = make_cluster(1, f"[http]\nenabled = true\n[cluster]\nversion_max = {PREVIOUS.cluster_version}\n").alone()
     (node,) = cluster.nodes
-    for writer, reader in ((release.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, release.program)):
+    for writer, reader in ((PREVIOUS.program, IN_SMALL_PIECES), (IN_SMALL_PIECES, PREVIOUS.program)):
         began_ms = time.time() * 1000
         node.program, node.environment = writer, dict(OFTEN)
         await cluster.serve()

@@ -1,11 +1,11 @@
-"""A real node with a slow disk, beside nodes and a client of 0.5.0 and a client of the predecessor."""
+"""A real node with a slow disk, beside nodes and a client of the previous release, and a client of the predecessor."""
 
 import asyncio
 
 import pytest
 
 from tests.process.old_client import OldClient, commit
-from tests.releases.released import FIFTH, TODAY, as_programs, output
+from tests.releases.released import PREVIOUS, TODAY, output
 from tests.support.harness import ask
 from tests.support.waiting import eventually
 from tests.support.wire import get_status
@@ -38,7 +38,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("release", as_programs([FIFTH, TODAY]))
+@pytest.mark.parametrize("release", [PREVIOUS, TODAY], ids=str)
 async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp_path, release):
     """The program loses no write and no lock. The client that never retries is served, and the node stays ready."""
     cluster, slow, done = make_cluster(patient=False), tmp_path / "slow", tmp_path / "done"
@@ -54,7 +54,7 @@ async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp
         fields = (await sick.call(get_status())).fields
         return (fields.get(45), fields.get(46)) == (sickness, aside)
 
-    command = [*FIFTH.python, "-c", PROGRAM, cluster.url, str(slow), str(done)]
+    command = [*PREVIOUS.python, "-c", PROGRAM, cluster.url, str(slow), str(done)]
     program = asyncio.ensure_future(asyncio.to_thread(output, command))
     try:
         await eventually(lambda: says(b"disk", True), "a node that has stepped aside")

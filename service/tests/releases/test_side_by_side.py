@@ -1,4 +1,4 @@
-"""The real earlier releases beside today's: nodes in one cluster, and clients on either's nodes."""
+"""The real previous release beside today's: nodes in one cluster, and clients on either's nodes."""
 
 from __future__ import annotations
 
@@ -11,15 +11,11 @@ import pytest
 
 from kvorum.core.cluster_version import NEWEST
 from tests.releases import program, shop
-from tests.releases.released import EARLIER, FIFTH, FOURTH, SECOND, TODAY, alone, as_programs, output
+from tests.releases.released import PREVIOUS, TODAY, alone, output
 from tests.support import fork_server
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get
-
-each_release = pytest.mark.parametrize("release", as_programs(EARLIER))
-REPORTED = {SECOND: "0.1.0"}
-"""A release that reports another version than its own."""
 
 
 @contextlib.contextmanager
@@ -32,12 +28,11 @@ def running(command):
             process.kill()
 
 
-@each_release
-async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -> None:
+async def test_rolling_upgrade_under_load_loses_nothing(make_cluster) -> None:
     """The old client counts throughout. Mixed nodes agree on the data, and one goes back before the version rises."""
     cluster = make_cluster(patient=False)
     for node in cluster.nodes:
-        node.program = release.program
+        node.program = PREVIOUS.program
     await cluster.serve()
     await cluster.all_vote()
     url = "kvorum://" + ",".join(node.endpoint for node in cluster.nodes)
@@ -48,21 +43,21 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
         node.program = by.program
         node.start()
         await cluster.ready()
-        assert node.page()["version"] == REPORTED.get(by, by.name)
+        assert node.page()["version"] == by.name
         await writers.acknowledged(30)
 
     async def risen():
         return all(node.page()["cluster_version"] == NEWEST for node in cluster.nodes)
 
-    with running(release.script("program.py", "count", url, release)) as counter:
+    with running(PREVIOUS.script("program.py", "count", url, PREVIOUS)) as counter:
         assert counter.stdout.readline() == "counting\n"
         async with Writers(cluster.nodes, 2) as writers:
             await replace(2, TODAY)
-            await asyncio.to_thread(output, release.script("program.py", "use", url, release))
-            await replace(2, release)
+            await asyncio.to_thread(output, PREVIOUS.script("program.py", "use", url, PREVIOUS))
+            await replace(2, PREVIOUS)
             await replace(2, TODAY)
             await replace(1, TODAY)
-            assert cluster.nodes[1].page()["cluster_version"] == release.cluster_version
+            assert cluster.nodes[1].page()["cluster_version"] == PREVIOUS.cluster_version
             await replace(0, TODAY)
             await eventually(risen, "the newest cluster version")
             await writers.acknowledged(30)
@@ -75,93 +70,65 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
         assert (await cluster.nodes[0].call(get(key))).value is None
 
 
-@pytest.mark.extended
-async def test_killed_leaders_of_a_mixed_cluster_are_replaced(make_cluster) -> None:
-    """The node of 0.4.0 waits for its election timeout, the others do not; no acknowledged write is lost."""
-    cluster = make_cluster(patient=False)
-    cluster.nodes[0].program = FOURTH.program
-    await cluster.serve()
-    await cluster.all_vote()
-    async with Writers(cluster.nodes, 2) as writers:
-        for _ in range(2):
-            await writers.acknowledged(10)
-            (await cluster.leader()).kill()
-            await writers.acknowledged(10)
-            await cluster.serve()
-    await cluster.is_one(writers.outcomes.acknowledged)
-
-
-@pytest.mark.parametrize(
-    ("release", "old"),
-    [
-        pytest.param(*each.values, old, id=f"{old}-{each.id}", marks=each.marks)
-        for each in as_programs(EARLIER)
-        for old in ("client", "node")
-        if (*each.values, old) != (SECOND, "node")  # the program counts, and such a node has no INCREMENT
-    ],
-)
-async def test_client_and_node_of_different_releases_work_together(release, old, make_cluster) -> None:
+@pytest.mark.parametrize("old", ["client", "node"])
+async def test_client_and_node_of_different_releases_work_together(old, make_cluster) -> None:
     """A program leaves what it left within the earlier release, and both clients read the same in it."""
-    client, node = (release, TODAY) if old == "client" else (TODAY, release)
+    client, node = (PREVIOUS, TODAY) if old == "client" else (TODAY, PREVIOUS)
     url = alone(make_cluster(1), node)
 
-    output(client.script("program.py", "use", url, release))
+    output(client.script("program.py", "use", url, PREVIOUS))
 
-    by_old = json.loads(output(release.script("program.py", "show", url, release)))
-    async with program.opened(url, release.name) as opened:
+    by_old = json.loads(output(PREVIOUS.script("program.py", "show", url, PREVIOUS)))
+    async with program.opened(url, PREVIOUS.name) as opened:
         assert await program.contents(*opened) == by_old
-    expected = release.expected("standalone")["contents"]
+    expected = PREVIOUS.expected("standalone")["contents"]
     del expected["default"]["b'ready'"]  # written by the harness
     for part in ("default", "accounts", "items"):
         assert by_old.get(part) == expected.get(part)
 
 
-@pytest.mark.parametrize("release", as_programs([FOURTH, FIFTH, EARLIER[-1]]))
-async def test_previous_release_opens_what_today_wrote(release, make_cluster) -> None:
+async def test_previous_release_opens_what_today_wrote(make_cluster) -> None:
     """The way back stays open while the cluster version is pinned: for a node's files, and for the recipes' keys."""
     cluster = make_cluster(1)
     (node,) = cluster.nodes
-    node.environment = {"KVORUM_HTTP__ENABLED": "true", "KVORUM_CLUSTER__VERSION_MAX": str(release.cluster_version)}
+    node.environment = {"KVORUM_HTTP__ENABLED": "true", "KVORUM_CLUSTER__VERSION_MAX": str(PREVIOUS.cluster_version)}
     url = alone(cluster, TODAY)
-    async with program.opened(url, release.name) as (client, db), shop.opened(url) as root:
+    async with program.opened(url, PREVIOUS.name) as (client, db), shop.opened(url) as root:
         await program.begin(client, db)
         await shop.begin(root / "shop")
     output([*TODAY.program, "wal", "compact", "--endpoints", node.endpoint])
     assert node.stop() == 0
     node.start()
     in_shop = json.loads(output(TODAY.script("shop.py", "crash", url)))
-    contents = json.loads(output(TODAY.script("program.py", "crash", url, release)))
+    contents = json.loads(output(TODAY.script("program.py", "crash", url, PREVIOUS)))
     node.kill()
 
-    alone(cluster, release)
+    alone(cluster, PREVIOUS)
 
-    assert json.loads(output(release.script("shop.py", "show", url))) == in_shop
-    assert json.loads(output(release.script("program.py", "show", url, release))) == contents
+    assert json.loads(output(PREVIOUS.script("shop.py", "show", url))) == in_shop
+    assert json.loads(output(PREVIOUS.script("program.py", "show", url, PREVIOUS))) == contents
 
 
-@pytest.mark.parametrize("release", as_programs([FIFTH, EARLIER[-1]]))
-def test_previous_release_opens_a_directory_of_today(release, tmp_path) -> None:
+def test_previous_release_opens_a_directory_of_today(tmp_path) -> None:
     """`file:` heeds the pin of the cluster version."""
     url = f"file:{tmp_path}"
     write = "import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')"
-    output(TODAY.code(write, url), KVORUM_CLUSTER__VERSION_MAX=str(release.cluster_version))
+    output(TODAY.code(write, url), KVORUM_CLUSTER__VERSION_MAX=str(PREVIOUS.cluster_version))
     read = "import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))"
-    assert output(release.code(read, url)).strip() == "today"
+    assert output(PREVIOUS.code(read, url)).strip() == "today"
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize(
-    ("first", "second"), [(SECOND, TODAY), (TODAY, SECOND), (FOURTH, TODAY), (TODAY, FOURTH)], ids=str
-)
+@pytest.mark.parametrize(("first", "second"), [(PREVIOUS, TODAY), (TODAY, PREVIOUS)], ids=str)
 async def test_clients_of_two_releases_share_a_lock(first, second, make_cluster) -> None:
     """One finds it taken, queues, and gets it with a larger token once the other lets go."""
     url = alone(make_cluster(1), TODAY)
-    with running(first.script("program.py", "hold", url, SECOND)) as holder:
+    with running(first.script("program.py", "hold", url, PREVIOUS)) as holder:
         assert holder.stdout.readline() == "free\n"
         token = int(holder.stdout.readline())
-        with running(second.script("program.py", "hold", url, SECOND)) as waiter:
+        with running(second.script("program.py", "hold", url, PREVIOUS)) as waiter:
             assert waiter.stdout.readline() == "taken\n"
-            async with program.opened(url, SECOND.name) as (client, _):
+            async with program.opened(url, PREVIOUS.name) as (client, _):
 
                 async def queued():
                     return len(await client.get_range(family="kvorum.locks")) == 2

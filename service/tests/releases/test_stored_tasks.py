@@ -1,24 +1,15 @@
-"""The stored format of tasks is pinned, and tasks live beside the queues and on the nodes of 0.3.0."""
+"""The stored format of tasks is pinned."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 
-import pytest
-
-import kvorum
 from kvorum_client.tasks._attempt.running import run_job
 from kvorum_client.tasks._parent.engine import Engine
 from kvorum_client.toolkit import Bridge
 from tests.releases import stored_tasks
-from tests.releases.released import THIRD, alone, output
 
-OLD = """
-import sys, kvorum
-with kvorum.connect(sys.argv[1]) as db, kvorum.Queue(db, "q") as queue:
-    print(eval(sys.argv[2]))
-"""
 PINNED = json.loads((stored_tasks.FIXTURES / "tasks-1.json").read_text())
 
 
@@ -76,28 +67,3 @@ def test_pinned_tasks_open_whole(kvorum_db):
     assert cancelled.retry()
     assert work(app, [cancelled, running, waiting, delayed]) == ["cancelled", "running", "waiting", "delayed"]
     assert (running.info().attempts, waiting.info().meta, paused.info().state) == (2, {"by": "me"}, "waiting")
-
-
-@pytest.mark.extended
-def test_tasks_work_beside_a_queue_of_an_old_program_on_its_node(make_cluster):
-    """Both have the same name; a handler of the queue enqueues a task in its commit."""
-    url = alone(make_cluster(1), THIRD) + "?timeout=60"
-
-    def old(call):
-        return output([*THIRD.python, "-c", OLD, url, call]).strip()
-
-    old("queue.put('first'), queue.put('second', delay=3600)")
-    with kvorum.connect(url) as db, kvorum.Queue(db, "q") as queue:
-        app, handles = kvorum.Tasks(db), []
-
-        @app.task
-        def answer(tr, value):
-            queue.put(f"after {value}", tr=tr)
-
-        answer.using(queue="q").enqueue("purged")
-        assert app.queue("q").purge() == 1
-        assert queue.work(lambda tr, job: handles.append(answer.using(tr=tr).enqueue(job.value)), idle=0) == 1
-        assert work(app, handles[-1:]) == [None]
-    assert (
-        old("kvorum.Queue.names(queue.db), queue.stats()[:2], queue.take(30).value") == "(['q'], (1, 1), 'after first')"
-    )

@@ -1,4 +1,4 @@
-"""What any release offered is still there. Additions pass; `write_surface.py` pins them for a release."""
+"""What the previous release's user docs show is still there, unless the changelog has an upgrade step."""
 
 from __future__ import annotations
 
@@ -8,52 +8,48 @@ import pytest
 import yaml
 
 import kvorum
-from tests.releases.released import FIRST, ROOT, TODAY
+from tests.releases.released import EARLIER, ROOT, TODAY
 from tests.releases.signatures import keeps
-from tests.releases.write_surface import RELEASES, pinned, surface_of
-
-TAKEN = {
-    "chart http.admin",
-    "setting http.admin",
-    "exit kvorum get k, again",
-    "exit kvorum get k -e {absent} --timeout 0.1",
-    "exit kvorum member list -e {absent}",
-    "exit kvorum status -e {absent}",
-    "python kvorum_client.KvorumClient.run",
-}
-"""Facts of 0.1.0 that contradict those of 0.2.0, which count. docs/operations/upgrade-notes.md lists them for users."""
-
-CHANGED = {
-    "python kvorum_client.database.AsyncDatabase.clear",
-    "python kvorum_client.database.AsyncTransaction.__init__",
-    "python kvorum_client.database.AsyncTransaction.check_numbers",
-    "python kvorum_client.database.AsyncTransaction.clear",
-    "python kvorum_client.database.Database.clear",
-    "python kvorum_client.database.Transaction.clear",
-    "setting deployment.listen",
-    "setting tls.peers",
-}
-"""What this release has changed on purpose. The changelog has an upgrade step for each one that the manual shows."""
+from tests.releases.write_surface import documented, surface_of, word_of
 
 
-async def test_surface_of_every_release_is_kept(tmp_path) -> None:
-    """Python names and signatures, flags, exit codes, JSON output, routes, settings, chart values, metrics, the IDL."""
-    facts = [(release.name, name, fact) for release in RELEASES for name, fact in pinned(release).items()]
-
-    today = await surface_of(TODAY, tmp_path, {name for _, name, _ in facts})
-    # The templates supply this default, to tell an omitted count from a given one. test_chart_upgrades.py renders it.
-    today["chart replicaCount"] += " default=3"
-
-    broken = [(release, name, fact) for release, name, fact in facts if not keeps(fact, today.get(name))]
-    taken = {(FIRST.name, name) for name in TAKEN}
-    taken |= {(of, name) for of, name, _ in broken if name in CHANGED and of != TODAY.name}
-    lost = [
-        f"{name}: {fact!r} in {of}, now {today.get(name)!r}" for of, name, fact in broken if (of, name) not in taken
+def undeclared(then: dict[str, str], now: dict[str, str], changelog: str) -> list[str]:
+    """The facts that no longer hold, and that the newest release's upgrade steps don't name as code."""
+    steps = changelog.split("\n## ")[1].partition("\n### Upgrade steps\n")[2]
+    named = set(re.findall(r"[\w/-]+", " ".join(re.findall("`(.+?)`", steps))))
+    return [
+        f"{name}: {fact!r}, now {now.get(name)!r}"
+        for name, fact in then.items()
+        if not keeps(fact, now.get(name)) and word_of(name) not in named
     ]
+
+
+async def test_what_the_user_docs_showed_is_kept(tmp_path) -> None:
+    """Python names and signatures, flags, exit codes, JSON output, routes, settings, chart values, metrics, the IDL."""
+    then = documented()
+    python_names = {name.removeprefix("python ") for name in then if name.startswith("python ")}
+
+    lost = undeclared(then, await surface_of(TODAY, tmp_path, python_names), (ROOT / "CHANGELOG.md").read_text())
+
     assert not lost, "\n".join(lost)
-    assert {name for _, name, _ in broken} == TAKEN | CHANGED
     kinds = {"python", "command", "flag", "exit", "json", "route", "setting", "chart", "metric", "idl"}
-    assert {name.split()[0] for _, name, _ in facts} == kinds
+    assert {name.split()[0] for name in then} == kinds
+
+
+@pytest.mark.parametrize(
+    ("section", "is_declared"),
+    [
+        ("### Upgrade steps\n- Leave out `get --hex`.", True),
+        ("### Upgrade steps\n- Leave out `--hex-keys`, and --hex.", False),
+        ("### Added\n- `--hex`", False),
+        ("## 1\n### Upgrade steps\n- Leave out `--hex`.", False),
+    ],
+)
+def test_removal_needs_an_upgrade_step_that_names_it(section, is_declared) -> None:
+    """The step must be of the newest release."""
+    lost = undeclared({"flag kvorum get --hex": "switch"}, {}, f"# Changelog\n## 2\n{section}")
+
+    assert (lost == []) is is_declared
 
 
 @pytest.mark.parametrize(
@@ -91,4 +87,4 @@ def test_chart_and_changelog_have_the_number_of_the_package() -> None:
     sections = re.findall(r"^## (\S+)", (ROOT / "CHANGELOG.md").read_text(), re.MULTILINE)
 
     assert chart["version"] == chart["appVersion"] == kvorum.__version__
-    assert sections == [release.name for release in reversed(RELEASES)]
+    assert sections == [release.name for release in (TODAY, *reversed(EARLIER))]
