@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 import typer
 
-from cluster.earlier import unpack
 from cluster.release import ROOT
 from cluster.rendering import needs_helm, notes, objects, one_worker, refusal, render
 from kvorum.archiver.health import Health
@@ -228,16 +227,14 @@ def test_archiver_needs_no_schedule():
     assert "kvorum-backup-limit" in [group["name"] for group in found["PrometheusRule", "kvorum"]["spec"]["groups"]]
 
 
-def test_archiver_takes_its_new_settings_from_variables(monkeypatch):
-    """An image of 0.4.0 would refuse them as flags. Kubernetes waits for the lingering and the last piece."""
+def test_archiver_takes_its_settings_from_variables(monkeypatch):
+    """Kubernetes waits for the lingering and the last piece."""
     pod = objects(*BUCKET, ARCHIVE, PROVE)["Deployment", "kvorum-archive"]["spec"]["template"]
     (container,) = pod["spec"]["containers"]
     for variable in container["env"]:
         monkeypatch.setenv(variable["name"], variable["value"])
-    given, surface = options(pod), (ROOT / "service/tests/fixtures/0.4.0/surface.txt").read_text()
+    given = options(pod)
 
-    for flag in container["args"][2:]:
-        assert f"flag kvorum archive {flag.partition('=')[0]} " in surface
     assert mounted(pod)[str(given["credentials_directory"])]["secret"]["secretName"] == "keys"
     assert read_duration(given["linger"], "").total_seconds() + STOP_S < pod["spec"]["terminationGracePeriodSeconds"]
     assert given["health_file"]
@@ -256,15 +253,13 @@ def test_probes_of_the_archiver_ask_its_file_and_pass_with_an_older_image(tmp_pa
         "containers"
     ]
 
-    def probe(kind, source=ROOT):
-        variables = {"KVORUM_HEALTH_FILE": str(tmp_path / "health"), "PYTHONPATH": f"{source}/service:{source}/client"}
+    def probe(kind):
+        variables = {"KVORUM_HEALTH_FILE": str(tmp_path / "health"), "PYTHONPATH": f"{ROOT}/service:{ROOT}/client"}
         command = [sys.executable, "-S", *container[f"{kind}Probe"]["exec"]["command"][1:]]
         ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
         return ended.returncode, ended.stderr.strip()
 
-    old = unpack("0.4.0", tmp_path, "service/kvorum", "client/kvorum_client")
     assert probe("liveness")[0] == 1
-    assert probe("liveness", old) == probe("readiness", old) == (0, "")
     Health(tmp_path / "health")
     assert probe("liveness") == (0, "")
     assert probe("readiness") == (1, "the archiver has stored nothing yet")

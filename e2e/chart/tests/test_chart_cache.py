@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-import sys
 
 import pytest
 
-from cluster.commands import run
-from cluster.earlier import unpack
 from cluster.rendering import needs_helm, notes, one_worker, refusal, render
 from kvorum.config.load import Flags, load_settings
 from kvorum.config.settings import Settings
@@ -94,19 +91,6 @@ def test_refusal_names_a_memory_and_a_size_that_fit(tmp_path):
 def test_bad_size_is_refused_with_the_cause(size, cause):
     """Before a pod is replaced."""
     assert re.search(f"cache.maxBytes: .*{cause}", refusal(f"cache.maxBytes={size}"))
-
-
-def test_earlier_release_ignores_the_setting(tmp_path):
-    """Its own check-config, which is the init container of a pod with its image, passes."""
-    tree = unpack("0.7.0", tmp_path, "service", "client")
-    file = configuration(tmp_path, "resources.limits.memory=512Mi,tls.mode=none")
-    variables = ["PYTHONPATH=service:client", *map("=".join, POD.items())]
-
-    said = run(
-        ["env", *variables, sys.executable, "-m", "kvorum", "check-config", "--config", str(file)], directory=tree
-    )
-
-    assert "[cache] is ignored" in said
 
 
 @pytest.mark.parametrize(

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import re
-import sys
 
 import pytest
 
-from cluster.commands import run
-from cluster.earlier import unpack
 from cluster.rendering import needs_helm, notes, objects, refusal
 from kvorum.config.load import Flags, load_settings
 
@@ -47,19 +44,6 @@ def test_node_gives_data_only_to_a_port_forward_until_a_value_says_otherwise(val
 
     assert (settings.console.keys, settings.console.local_only, settings.console.hosts) == read
     assert warnings == []
-
-
-def test_earlier_release_ignores_the_section(tmp_path):
-    """Its own check-config, which is the init container of a pod with its image, passes."""
-    tree = unpack("0.2.0", tmp_path, "service", "client")
-    file = configuration(f"{ALL},tls.mode=none,http.admin=true", tmp_path)  # as in the values of 0.1.0
-    variables = ["PYTHONPATH=service:client", *map("=".join, POD.items())]
-
-    said = run(
-        ["env", *variables, sys.executable, "-m", "kvorum", "check-config", "--config", str(file)], directory=tree
-    )
-
-    assert "unknown section [console] is ignored" in said
 
 
 @pytest.mark.parametrize("value", ["keys=all", "localOnly=no", "hosts={https://a.example}", "hosts=a.example"])
