@@ -37,7 +37,7 @@ def _holds_other_parts(row: usage.Row, rows: list[usage.Row]) -> bool:
 
 
 def _raw_option(prefix: bytes) -> str:
-    """Under ``KVORUM_COMPAT``, a backslash would begin an escape."""
+    """A backslash in the text may stand for a byte that is no UTF-8."""
     text = prefix.decode(errors="backslashreplace")
     is_plain = text.isprintable() and "\\" not in text
     return f"--prefix {shlex.quote(text)}" if is_plain else f"--hex --prefix {prefix.hex()}"

@@ -1,6 +1,6 @@
-"""The notation of the key commands without a URL, in which keys and values are kept byte for byte; and that of 0.1."""
+"""The notation of the key commands without a URL, in which keys and values are kept byte for byte."""
 
-# ruff: noqa: ARG002, D102 - the notations share the methods that `Keys` describes
+# ruff: noqa: ARG002 - the notations share the methods that `Keys` describes
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any, Final
 
-from kvorum.cli.escapes import escape, unescape
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
@@ -41,8 +40,6 @@ def read_stdin() -> bytes:
 class Keys:
     """How a command reads, stores and shows keys and values. The other notations override what they do otherwise."""
 
-    INDENT: int | None = None
-    """Of the pairs of a range in JSON; None: each is one line."""
     WHAT_TO_DELETE = "give one of KEY, --prefix PREFIX and --range BEGIN END"
     NO_KEY_HAD_PREFIX = "no key had this prefix; keys of Python programs need --url"
 
@@ -180,31 +177,3 @@ class Keys:
         shown = {"version": event.version, "type": event.type, "family": event.family}
         line = shown | self.document(event.key, **fields) | ({"expired": True} if event.expired else {})
         return json.dumps(line, ensure_ascii=False).encode()
-
-
-class FirstReleaseKeys(Keys):
-    """The same as release 0.1 did it: escapes in arguments and in all output, and ``-`` is a value like any other."""
-
-    INDENT = 2
-
-    def read(self, text: str) -> bytes:
-        data = super().read(text)
-        try:
-            return unescape(data) if self._encoding is Encoding.TEXT else data
-        except ValueError as problem:
-            usage_error(str(problem))
-
-    def read_value(self, text: str) -> bytes:
-        return self.read(text)
-
-    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:
-        return escape(data) if self._encoding is Encoding.TEXT else encode(data, self._encoding)
-
-    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
-        return {name: None if data is None else self._shown(data).decode() for name, data in fields.items()}
-
-    def print_value(self, key: bytes, stored: bytes | None) -> None:
-        if self.target.json:
-            print_json(self._object(key=key) | {"found": stored is not None} | self._object(value=stored))
-        elif stored is not None:
-            write_bytes(self._shown(stored) + b"\n")

@@ -16,8 +16,6 @@ from typer.core import TyperCommand
 import kvorum
 from kvorum.cli.declare import Command, Group, command
 from kvorum.cli.output import usage_error
-from kvorum.config.compat import like_first_release
-from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 
 PAGE: Final = {
@@ -84,8 +82,6 @@ _WORKER_CODES: Final = {
     ExitCode.INTERRUPTED: "interrupted while starting",
 }
 """A worker waits through every outage, so it never has the codes for one."""
-_NEWER_CODES: Final = (ExitCode.NO_KEY, ExitCode.NO_CLUSTER, ExitCode.UNKNOWN, ExitCode.INCOMPLETE)
-"""Release 0.1 ended with 1 in all these cases."""
 _LINE_BREAK: Final = "\n" if tuple(map(int, re.findall(r"\d+", typer.__version__))) >= (0, 27, 1) else "\n\n"
 """In an epilog. Older versions of typer join the lines of a paragraph."""
 
@@ -142,17 +138,9 @@ class _Commands(Group):
         return name, None if name is None else _load(name), rest
 
     def invoke(self, ctx: Any) -> Any:
-        """Give the exit codes of 0.1 on request, and say where a TLS option belongs that was written too late."""
-        try:
-            first_release = like_first_release()
-        except StartupError as problem:
-            usage_error(str(problem))
+        """Say where a TLS option belongs that was written too late."""
         try:
             return super().invoke(ctx)
-        except SystemExit as end:
-            if first_release and end.code in _NEWER_CODES:
-                end.code = ExitCode.FAILED
-            raise
         except Exception as problem:  # the class of a usage error depends on the version of typer
             option = getattr(problem, "option_name", None)
             if option in {"--ca-file", "--cert-file", "--key-file"}:
@@ -200,8 +188,6 @@ def encrypt(
     kvorum: a transactional key-value store kept by Raft consensus.
 
     KVORUM_TLS__CA_FILE, KVORUM_TLS__CERT_FILE and KVORUM_TLS__KEY_FILE can replace the options.
-
-    KVORUM_COMPAT=0.1 gives the escapes, output and exit codes of release 0.1.
     """
     # The settings of `serve` and the program that `lock` runs get these files too.
     for name, path in (("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)):

@@ -11,12 +11,11 @@ from typing import Annotated, Any, Final
 import typer
 
 from kvorum.cli._times import as_time
-from kvorum.cli.byte_keys import FirstReleaseKeys, Keys
+from kvorum.cli.byte_keys import Keys
 from kvorum.cli.declare import Shared, command, option
 from kvorum.cli.output import run_async, usage_error, write_bytes
 from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, url_option
 from kvorum.cli.text import Encoding
-from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 
 Key = Annotated[str, typer.Argument(help="The key. Write -- before a key that begins with -.")]
@@ -49,7 +48,7 @@ def _notation(context: typer.Context, family: str | None, hexadecimal: bool, bas
         if hexadecimal and base64:
             usage_error("--hex and --base64 exclude each other")
         encoding = Encoding.HEX if hexadecimal else Encoding.BASE64 if base64 else Encoding.TEXT
-        return (FirstReleaseKeys if like_first_release() else Keys)(target, family, encoding)
+        return Keys(target, family, encoding)
     if hexadecimal or base64 or family is not None:
         usage_error("--hex, --base64 and --family are for keys in bytes: leave them out, or use --endpoints")
     from kvorum.cli.program_keys import ProgramKeys
@@ -188,8 +187,8 @@ async def range_(
                 continue
             fields = {} if keys_only else keys.decode(key, stored)
             if keys.target.json:
-                pair = json.dumps(keys.document(key, **fields), ensure_ascii=False, indent=keys.INDENT)
-                write_bytes((before + pair.replace("\n", "\n  ")).encode("utf-8", "backslashreplace"))
+                pair = json.dumps(keys.document(key, **fields), ensure_ascii=False)
+                write_bytes((before + pair).encode("utf-8", "backslashreplace"))
                 before = ",\n  "
             else:
                 write_bytes(keys.line(key, fields) + b"\n")

@@ -10,7 +10,6 @@ from kvorum.cli._lookups import connector_after_lookups, is_unanswered
 from kvorum.cli.http_ports import HTTP_PORT_DISTANCE
 from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.cli.target import Target
-from kvorum.config.compat import like_first_release
 from kvorum_client import (
     CertificateRefusedError,
     KvorumClient,
@@ -86,14 +85,14 @@ class Asked:
         return tuple(dict.fromkeys(found))
 
     async def find_nodes(self) -> list[Node]:
-        """Ask the given nodes, and then every other member; release 0.1 asked no others."""
+        """Ask the given nodes, and then every other member."""
         answers = await ask(self.target, self.endpoints)
         statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
         newest = newest_view(answers.values())
         members = {} if newest is None else {member.node_id: member.kv_endpoint for member in newest.members}
         there = {status.node_id for status in statuses}
         others = [endpoint for node_id, endpoint in members.items() if node_id not in there and endpoint not in answers]
-        if others and not like_first_release():
+        if others:
             answers |= await ask(self.target, others)
         ids = {endpoint: node_id for node_id, endpoint in members.items()}
         nodes = []

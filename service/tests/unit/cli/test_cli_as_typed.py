@@ -8,19 +8,15 @@ from datetime import date
 from decimal import Decimal
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 from typer.main import get_command
 from typer.testing import CliRunner
 
 import kvorum
 from kvorum.cli.access import check_place
 from kvorum.cli.commands import app
-from kvorum.cli.escapes import escape, unescape
 from kvorum.cli.notation import read_json
 from kvorum.cli.output import read_endpoints
 from kvorum.cli.target import tls_of_environment
-from kvorum.config.compat import like_first_release
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials, Files
 from tests.support.certificates import Authority
@@ -166,26 +162,6 @@ def test_url_without_a_server_is_no_cluster():
     result = run("snapshot", "save", "all", "--url", "file:./data")
     assert result.exit_code == 2
     assert "--from-directory" in result.stderr
-
-
-@given(st.binary(max_size=40))
-def test_escapes_of_the_first_release_give_any_bytes_back(data):
-    """On one line."""
-    assert unescape(escape(data)) == data
-    assert b"\n" not in escape(data)
-
-
-def test_unknown_release_is_refused():
-    """A script that relies on the variable must not get other behaviour by a typing error."""
-    result = run("version", KVORUM_COMPAT="1")
-    assert result.exit_code == 2
-    assert "KVORUM_COMPAT is '1'; set it to 0.1" in result.stderr
-
-
-def test_only_the_first_release_gets_its_behaviour():
-    """0.10 begins like 0.1."""
-    releases = ["", "0.1", "0.1.0", "0.9", "0.10", "0.10.0"]
-    assert [each for each in releases if like_first_release({"KVORUM_COMPAT": each})] == ["0.1", "0.1.0"]
 
 
 def test_certificate_in_utf16_is_named(tmp_path):

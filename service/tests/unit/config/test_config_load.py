@@ -242,13 +242,10 @@ def test_load_path_that_no_system_takes_is_refused(load: Load) -> None:
         ("[[tls]]\nrequired = true", "is not allowed", "begins with [tls]"),
     ],
 )
-@pytest.mark.parametrize("environment", [{}, {"KVORUM_COMPAT": "0.1"}])
-def test_load_unknown_names_are_refused(
-    load: Load, text: str, unknown: str, instead: str, environment: dict[str, str]
-) -> None:
+def test_load_unknown_names_are_refused(load: Load, text: str, unknown: str, instead: str) -> None:
     """A node that ignored them would start with a default that nobody chose."""
     with pytest.raises(StartupError) as caught:
-        load(text, environment)
+        load(text)
 
     problem, _, advice = str(caught.value).partition(unknown)
     assert "kvorum.toml" in problem

@@ -1,9 +1,8 @@
-"""Commands on a real node: with --url, beside KVORUM_URL, and as release 0.1 ran them."""
+"""Commands on a real node: with --url, and beside KVORUM_URL."""
 
 from __future__ import annotations
 
 import asyncio
-import json
 import socket
 
 import pytest
@@ -66,27 +65,7 @@ def test_key_outside_of_every_program_ends_no_list(node):
     assert "key b'\\x02a' is none of a program" in listed.stderr
 
 
-def test_one_variable_gives_the_key_commands_of_the_first_release(node):
-    """Escapes, `-` as a value, a line break after every value, its JSON, and exit code 1."""
-
-    def old(*arguments):
-        done = run(*arguments, "-e", node.endpoint, KVORUM_COMPAT="0.1")
-        return done.exit_code, done.stdout
-
-    assert old("set", r"old/\xff", r"a\tb\\é") == old("set", "old/dash", "-") == (0, "OK\n")
-    assert old("get", r"old/\xFF") == (0, "a\\x09b\\\\é\n")
-    assert old("range", "old/", "old0") == (0, "old/dash\t-\nold/\\xff\ta\\x09b\\\\é\n")
-    pairs = [{"key": "old/dash", "value": "-"}, {"key": r"old/\xff", "value": r"a\x09b\\é"}]
-    assert old("range", "old/", "old0", "-o", "json") == (0, json.dumps(pairs, indent=2, ensure_ascii=False) + "\n")
-    assert old("get", "no", "-o", "json") == (1, '{\n  "key": "no",\n  "found": false,\n  "value": null\n}\n')
-    assert old("get", r"\q") == (2, "")
-
-    assert run("get", "--hex", b"old/\xff".hex(), "-e", node.endpoint).stdout == "a\tb\\é".encode().hex() + "\n"
-    assert run("get", "old/dash", "-e", node.endpoint).stdout == "-"
-    assert run("get", r"old/\xff", "-e", node.endpoint).exit_code == 3
-
-
-def test_checks_of_the_first_release_are_there(node):
+def test_checks_keep_their_names(node):
     """Scripts look for them by name."""
     names = {"member", "leader", "caught_up", "complete", "disk_space", "log_writable", "serving"}
     assert names <= node.page()["checks"].keys()
