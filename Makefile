@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help help-all install demo tour tour-delete quick test test-rest test-extended test-all release-trials release-check old-tests frameworks django celery celery-suite install-celery languages install-oldest oldest oldest-celery oldest-rest limits coverage e2e e2e-kind check fix programs failover sick fleet false-alarms queue-soak tasks tasks-soak celery-speed celery-faults celery-soak cache-speed cache-bounds sockets website moments archive read-scaling prices steady restart large-store figures guards sim crash power-loss teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: $(shell sed -n 's/^\([a-z0-9-]*\):.*/\1/p' $(MAKEFILE_LIST))
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -18,10 +18,19 @@ SERVER_READY := $(VENV)/.server-ready
 LOCK := .ci/requirements-dev.lock
 # The Python that builds .venv: `make demo PYTHON=/path/to/python` uses this one.
 PYTHON ?= $(shell command -v python3.11 || command -v python3)
-# What installs the locked libraries. CI sets USE_UV, because uv is much quicker than pip.
-PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(BIN)/python,$(BIN)/python -m pip install --disable-pip-version-check) --quiet
+# What installs the locked libraries into the target's environment. CI sets USE_UV, because uv is much quicker than pip.
+PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(@D)/bin/python,$(@D)/bin/python -m pip install --disable-pip-version-check) --quiet
 
-NEED_C = command -v cc >/dev/null || { echo "this compiles its load generator: install a C compiler (Debian: apt install gcc libc6-dev)" >&2; exit 1; }
+# Other environments hold what stays out of .venv. build/NAME has the libraries of .ci/requirements-NAME.lock.
+FRAMEWORKS := build/frameworks
+DJANGO := build/django
+CELERY := build/celery
+OLDEST := build/oldest
+ENVIRONMENTS := $(patsubst %,build/%/.ready,frameworks django celery oldest)
+# django.tasks came with Django 6, which needs Python 3.12 or newer: `make django NEWEST=/path/to/python`.
+NEWEST ?= $(shell for python in python3.14 build/tools/bin/python3.14 python3.13 python3.12; do $$python -V >/dev/null 2>&1 && break; done; echo $$python)
+# Debian 12's Python is the oldest that kvorum supports. Another one: `make oldest OLDEST_PYTHON=/path/to/python3.11`.
+OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
 
 # A line with ##@ begins a group of make help-all, and the text after a target's ## describes the target.
 ##@ Start here
@@ -112,55 +121,37 @@ release-check: ## run CI, and the checks that are too long for CI; PARTS="crash 
 
 ##@ Tests with other libraries, languages and releases
 
-# Django, LangGraph and FastMCP are large, so they stay out of .venv.
-FRAMEWORKS := build/frameworks
-FRAMEWORKS_LOCK := .ci/requirements-frameworks.lock
 FRAMEWORKS_TESTS := client/frameworks/tests
-
 FRAMEWORKS_SUITES = $(patsubst %,$(FRAMEWORKS)/%/.ready,cachelib channels-redis flask_caching)
 
 frameworks: $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) ## test the back ends for frameworks, also with their makers' suites
 	@$(FRAMEWORKS)/bin/pytest -p no:django -o pythonpath="service client $(FRAMEWORKS)/django/tests" $(FRAMEWORKS_TESTS) $(TESTS)
 
-# Only source packages have their makers' tests. The arguments: a package of the lock, a folder, and what to unpack there.
+# Only source packages have their makers' tests. The arguments: a package, and what to unpack into the target's folder.
+# The first prerequisite is the environment.
 define unpack
-rm -rf $(2)
-$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary $(1) --dest $(2) $$(grep '^$(1)==' $(FRAMEWORKS_LOCK))
-tar -xzf $(2)/*.tar.gz -C $(2) --strip-components=1 --wildcards $(3)
+rm -rf $(@D)
+$(<D)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary $(1) --dest $(@D) $$(grep '^$(1)==' .ci/requirements-$(notdir $(<D)).lock)
+tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards $(2)
 endef
 
-$(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
-	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(FRAMEWORKS) LOCK=$(FRAMEWORKS_LOCK)
-	@$(call unpack,django,$(@D),'*/tests/cache' '*/tests/sessions_tests')
+$(FRAMEWORKS)/django/.ready: $(FRAMEWORKS)/.ready
+	@$(call unpack,django,'*/tests/cache' '*/tests/sessions_tests')
 	@touch $@
 
-$(patsubst %,$(FRAMEWORKS)/%/.ready,cachelib channels-redis flask_caching limits): $(FRAMEWORKS)/%/.ready: $(FRAMEWORKS)/django/.ready
-	@$(call unpack,$(subst _,-,$*),$(@D),'*/tests')
+$(FRAMEWORKS_SUITES) $(FRAMEWORKS)/limits/.ready: $(FRAMEWORKS)/%/.ready: $(FRAMEWORKS)/.ready
+	@$(call unpack,$(subst _,-,$*),'*/tests')
 	@touch $@
-
-# django.tasks came with Django 6, which needs Python 3.12 or newer: `make django NEWEST=/path/to/python`.
-DJANGO := build/django
-DJANGO_LOCK := .ci/requirements-django.lock
-NEWEST ?= $(shell for python in python3.14 build/tools/bin/python3.14 python3.13 python3.12; do $$python -V >/dev/null 2>&1 && break; done; echo $$python)
 
 django: $(DJANGO)/source/.ready ## test tasks in Django 6, also with its own suite and with PostgreSQL
 	@$(DJANGO)/bin/pytest -o pythonpath="service client client/frameworks/django/tests/site $(<D)/tests" client/frameworks/django $(TESTS)
 	@$(DJANGO)/bin/pytest --noconftest client/frameworks/tests/test_django_test_runs.py -k EagerRunner-arguments1
 
-$(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
-	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(DJANGO) LOCK=$(DJANGO_LOCK) PYTHON=$(NEWEST)
-	@rm -rf $(@D)
-	@$(DJANGO)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(DJANGO_LOCK))
-	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/tasks'
+$(DJANGO)/source/.ready: $(DJANGO)/.ready
+	@$(call unpack,django,'*/tests/tasks')
 	@touch $@
 
-CELERY := build/celery
-CELERY_LOCK := .ci/requirements-celery.lock
-
-install-celery:
-	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(CELERY) LOCK=$(CELERY_LOCK)
-
-celery: install-celery ## test Celery's broker and result back end, with real workers
+celery: $(CELERY)/.ready ## test Celery's broker and result back end, with real workers
 	@$(CELERY)/bin/pytest client/frameworks/celery/tests $(TESTS)
 
 # These tests mostly wait, so more processes than cores run them.
@@ -172,27 +163,21 @@ CELERY_TIMES ?=
 celery-suite: $(CELERY)/source/.ready ## run Celery's own integration tests on kvorum; needs redis-server; TESTS=--on-redis
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks/celery:$(CURDIR)/e2e/celery_trial ../bin/pytest -p celery_suite -p celery_times -p celery.contrib.pytest -p no:asyncio -p no:randomly --numprocesses=$(SHARDS) --dist=worksteal -o xfail_strict=false -rfE --tb=short --disable-warnings $(CELERY_SUITE) $(CELERY_TIMES) $(TESTS)
 
-# Only Celery's source package has its tests. Many skip themselves unless the back end is Redis, where they keep notes.
+# Many of Celery's tests skip themselves unless the back end is Redis, where they keep notes.
 # Two give the worker only 10 ms to write its log, and test_scheduled gives it no time to take a task.
-$(CELERY)/source/.ready: $(CELERY_LOCK) | install-celery
-	@rm -rf $(@D)
-	@$(CELERY)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary celery --dest $(@D) $$(grep '^celery==' $(CELERY_LOCK))
-	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards --no-wildcards-match-slash '*/t' '*/pyproject.toml'
+$(CELERY)/source/.ready: $(CELERY)/.ready
+	@$(call unpack,celery,--no-wildcards-match-slash '*/t' '*/pyproject.toml')
 	@sed -i -E 's/if not manager.app.conf.result_backend.startswith\(\(?.redis.*:/if False:/; s/sleep\(\.01\)/sleep(2)/' $(@D)/t/integration/test_*.py
 	@sed -i 's/ret = inspect.scheduled()/sleep(1); &/' $(@D)/t/integration/test_inspect.py
 	@touch $@
 
 # RELEASE is by default the last one, and PRODUCT the commit HEAD. TESTS are paths or tests of that release.
-old-tests: $(READY) $(FRAMEWORKS_SUITES) $(DJANGO)/source/.ready install-celery ## run a release's guides and public tests against HEAD; RELEASE=0.6.0
+old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) $(DJANGO)/source/.ready $(CELERY)/.ready ## run a release's guides and public tests against HEAD; RELEASE=0.6.0
 	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(if $(RELEASE),--release=$(RELEASE)) $(if $(PRODUCT),--product=$(PRODUCT)) $(TESTS)
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
 
-# Debian 12's Python is the oldest that kvorum supports. Another one: `make oldest OLDEST_PYTHON=/path/to/python3.11`.
-OLDEST := build/oldest
-OLDEST_LOCK := .ci/requirements-oldest.lock
-OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
 OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
 OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface channels_layer django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
 # The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
@@ -201,94 +186,61 @@ OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_
 # The third collects the browser's tests, and this environment has no Playwright.
 OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or suites_are_the_whole)'
 
-install-oldest:
-	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(OLDEST) LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
-
-oldest: install-oldest ## run the tests of make test with each library at its lower bound
+oldest: $(OLDEST)/.ready ## run the tests of make test with each library at its lower bound
 	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
 
-oldest-celery: ## the same for the tests of make celery
-	@$(MAKE) --no-print-directory celery CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
+oldest-celery: $(OLDEST)/.ready ## the same for the tests of make celery
+	@$(MAKE) --no-print-directory celery CELERY=$(OLDEST)
 
-oldest-rest: ## the same for the back ends, Celery's own tests, real clusters and the other quick tests
-	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
+oldest-rest: $(OLDEST)/.ready ## the same for the back ends, Celery's own tests, real clusters and the other quick tests
+	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)"
 	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=not-short $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
-	@$(MAKE) --no-print-directory celery-suite CELERY=$(OLDEST) CELERY_LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
+	@$(MAKE) --no-print-directory celery-suite CELERY=$(OLDEST)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
 
-##@ Benchmarks; e2e/bench/README.md has their methods
+##@ Benchmarks; each takes OPTIONS=--help, and e2e/bench/README.md has their methods
 
-MEASURE = PYTHONPATH=service:client:e2e$${PYTHONPATH:+:$$PYTHONPATH} $(BIN)/python -m bench
+BENCHMARKS := programs failover sick fleet false-alarms tasks celery-speed cache-speed cache-bounds sockets archive \
+	read-scaling prices steady restart large-store scan clear idle against queue-soak tasks-soak celery-faults celery-soak moments
 
-programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
-	@$(NEED_C)
-	@$(MEASURE) programs $(PROGRAMS)
+# A benchmark runs in the environment that is its prerequisite. FRAMEWORKS has Redis's client without hiredis.
+$(BENCHMARKS):
+	@PYTHONPATH=service:client:e2e$${PYTHONPATH:+:$$PYTHONPATH} $(<D)/bin/python -m bench $@ $(OPTIONS)
 
-failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd; FAILOVER=--help
-	@$(MEASURE) failover $(FAILOVER)
-
-sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd; SICK=--help
-	@$(MEASURE) sick $(SICK)
-
-# This environment has Redis's client, without hiredis.
-MEASURE_FRAMEWORKS = $(subst $(BIN)/,$(FRAMEWORKS)/bin/,$(MEASURE))
-
-fleet: $(FRAMEWORKS)/django/.ready ## measure hundreds of programs, and twice as much load as fits; needs redis-server; FLEET=--help
-	@$(MEASURE_FRAMEWORKS) fleet $(FLEET)
-
-false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader; ALARMS=--help
-	@$(MEASURE) false-alarms $(ALARMS)
-
-tasks: $(READY) ## measure a worker beside Celery and RQ on Redis; TASKS=--help
-	@$(MEASURE) tasks $(TASKS)
-
-MEASURE_CELERY = $(subst $(BIN)/,$(CELERY)/bin/,$(MEASURE))
-
-celery-speed: install-celery ## measure Celery on kvorum beside Celery on Redis; needs redis-server; TRIAL=--help
-	@$(MEASURE_CELERY) celery-speed $(TRIAL)
-
-cache-speed: install-celery ## measure Django's pages on kvorum's two caches beside Redis; needs redis-server; TRIAL=--help
-	@$(MEASURE_CELERY) cache-speed $(TRIAL)
-
-cache-bounds: install-celery ## overfill and flood the memory cache, and watch the leader's memory, loop and locks; TRIAL=--help
-	@$(MEASURE_CELERY) cache-bounds $(TRIAL)
-
-sockets: $(FRAMEWORKS)/django/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server; TRIAL=--help
-	@$(MEASURE_FRAMEWORKS) sockets $(TRIAL)
-
-archive: $(READY) ## measure what archiving costs clients, and the speed of replay; ARCHIVE=--help
-	@$(NEED_C)
-	@$(MEASURE) archive $(ARCHIVE)
-
+programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache
+failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd
+sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd
+fleet: $(FRAMEWORKS)/.ready ## measure hundreds of programs, and twice as much load as fits; needs redis-server
+false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader
+tasks: $(READY) ## measure a worker beside Celery and RQ on Redis
+celery-speed: $(CELERY)/.ready ## measure Celery on kvorum beside Celery on Redis; needs redis-server
+cache-speed: $(CELERY)/.ready ## measure Django's pages on kvorum's two caches beside Redis; needs redis-server
+cache-bounds: $(CELERY)/.ready ## overfill and flood the memory cache, and watch the leader's memory, loop and locks
+sockets: $(FRAMEWORKS)/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server
+archive: $(READY) ## measure what archiving costs clients, and the speed of replay
 read-scaling: $(READY) ## measure reads a second on 1, 3 and 5 nodes with equal shares of CPU; needs root
-	@$(NEED_C)
-	@$(MEASURE) read-scaling $(SCALING)
+prices: $(CELERY)/.ready ## count the work of common calls, and fail at 3 % more than is recorded
+steady: $(READY) ## measure minutes of light, paced and peak use beside etcd
+restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready
+large-store: $(READY) ## verify, back up, restore, refill and reclaim large stores under a writer, beside etcd
+scan: $(READY) ## time the scan of a large store under writes
+clear: $(READY) ## measure how long calls wait while a commit deletes millions of keys
+idle: $(READY) ## measure the CPU time of idle nodes
+against: $(READY) ## compare this checkout with a commit; OPTIONS=HEAD~1
+queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused
+tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused
+celery-faults: $(CELERY)/.ready ## try Celery's four pools while workers and nodes fail
+celery-soak: $(CELERY)/.ready ## run Celery's tasks and chords while workers and leaders are killed
+moments: $(READY) ## restore to 20 random moments of a load with faults
 
-prices: install-celery ## count the work of common calls, and fail at 3 % more than is recorded; PRICES=--help
-	@$(NEED_C)
-	@$(MEASURE_CELERY) prices $(PRICES)
+figures: ## run the benchmarks behind the README's figures; needs micromamba; OPTIONS=failover
+	@.ci/figures $(OPTIONS)
 
-steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; STEADY=--help
-	@$(NEED_C)
-	@$(MEASURE) steady $(STEADY)
-
-restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready; RESTART=--help
-	@$(NEED_C)
-	@$(MEASURE) restart $(RESTART)
-
-large-store: $(READY) ## verify, back up, restore, refill and reclaim large stores under a writer, beside etcd; LARGE=--help
-	@$(MEASURE) large-store $(LARGE)
-
-figures: ## run the benchmarks behind the README's figures; needs micromamba; FIGURES=failover
-	@$(NEED_C)
-	@.ci/figures $(FIGURES)
-
-guards: restart archive ## run the benchmarks that have limits, but no published figure
-	@$(MEASURE) restart --downtime
-	@$(MEASURE) clear --keys 1000000
-	@$(MEASURE) idle
+guards: restart archive idle ## run the benchmarks that have limits, but no published figure
+	@$(MAKE) --no-print-directory restart OPTIONS=--downtime
+	@$(MAKE) --no-print-directory clear OPTIONS="--keys 1000000"
 
 ##@ Campaigns with faults
 
@@ -336,24 +288,8 @@ ABUSE ?=
 abuse: $(READY) ## send malformed and expensive requests to real nodes
 	@PYTHONPATH=service:client:e2e $(BIN)/python -m abuse.campaign --scale $(ABUSE_SCALE) $(if $(ABUSE_JSON),--json $(ABUSE_JSON)) $(ABUSE)
 
-queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused; QUEUE=--help
-	@$(MEASURE) job-queue-soak $(QUEUE)
-
-tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused; TASKS=--help
-	@$(MEASURE) tasks-soak $(TASKS)
-
-celery-faults: install-celery ## try Celery's four pools while workers and nodes fail; TRIAL=--help
-	@$(MEASURE_CELERY) celery-faults $(TRIAL)
-
-celery-soak: install-celery ## run Celery's tasks and chords while workers and leaders are killed; TRIAL=--help
-	@$(MEASURE_CELERY) celery-soak $(TRIAL)
-
-website: $(READY) install-celery ## use a Django site in a browser while a crawler fills its cache and the leader is killed; needs Chromium
-	@PYTHONPATH=service:client:e2e $(BIN)/python -m website.trial --python $(CELERY)/bin/python $(TRIAL)
-
-moments: $(READY) ## restore to 20 random moments of a load with faults, with Raft and with Paxos; MOMENTS=--help
-	@$(MEASURE) moments $(MOMENTS)
-	@$(MEASURE) moments --algorithm paxos --rounds 2 $(MOMENTS)
+website: $(READY) $(CELERY)/.ready ## use a Django site in a browser while a crawler fills its cache and the leader is killed; needs Chromium
+	@PYTHONPATH=service:client:e2e $(BIN)/python -m website.trial --python $(CELERY)/bin/python $(OPTIONS)
 
 ##@ Kubernetes
 
@@ -380,8 +316,8 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
 	@test -x .venv/lock-newest/bin/pip-compile || { $(NEWEST) -m venv .venv/lock-newest && .venv/lock-newest/bin/pip install --quiet pip-tools; }
-	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK) $(CELERY_LOCK) $(OLDEST_LOCK)
-	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile $(DJANGO_LOCK)
+	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock .ci/requirements-{frameworks,celery,oldest}.lock
+	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile .ci/requirements-django.lock
 
 docs: $(READY) ## build the documentation site in build/site
 	@$(BIN)/python docs/scripts/build_site.py
@@ -406,23 +342,32 @@ raftos: $(READY) ## install a consensus algorithm that loses data, to try it: kv
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps raftos==0.2.6 msgpack
 	@$(BIN)/python -c 'import raftos'
 
+# The Python that builds an environment.
+BUILDER = $(PYTHON)
+build/django/.ready: BUILDER = $(NEWEST)
+build/oldest/.ready: BUILDER = $(OLDEST_PYTHON)
+
 # venv writes `activate` last, so an environment without that file was interrupted.
 define create_venv
-@test -n "$(PYTHON)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
-@test -x $(BIN)/python && test -f $(BIN)/activate || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
+@test -n "$(BUILDER)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@$(BUILDER) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(BUILDER) is $$($(BUILDER) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
+@$(BUILDER) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(BUILDER) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
+@test -x $(@D)/bin/python && test -f $(@D)/bin/activate || { echo "building $(@D) with $(BUILDER)"; $(BUILDER) -m venv $(@D); }
 endef
 
 $(SERVER_READY): pyproject.toml $(LOCK)
 	$(create_venv)
-	@echo "installing kvorum and the libraries of its server into $(VENV); make install adds the other extras and the test tools"
+	@echo "installing kvorum and the libraries of its server into $(@D); make install adds the other extras and the test tools"
 	@$(PIP_INSTALL) --constraint $(LOCK) --editable '.[server]'
 	@touch $@
 
-$(READY): pyproject.toml $(LOCK)
+$(READY): $(LOCK)
+$(ENVIRONMENTS): build/%/.ready: .ci/requirements-%.lock
+$(ENVIRONMENTS): export PIP_COMPILE = false
+
+$(READY) $(ENVIRONMENTS): pyproject.toml
 	$(create_venv)
-	@echo "installing kvorum and the $$(grep -c '^[a-z].*==' $(LOCK)) packages of $(LOCK) into $(VENV)"
-	@$(PIP_INSTALL) --requirement $(LOCK)
+	@echo "installing kvorum and the $$(grep -c '^[a-z].*==' $(filter %.lock,$^)) packages of $(filter %.lock,$^) into $(@D)"
+	@$(PIP_INSTALL) --requirement $(filter %.lock,$^)
 	@$(PIP_INSTALL) --no-deps --editable .
 	@touch $@

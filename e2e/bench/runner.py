@@ -31,11 +31,33 @@ T = TypeVar("T")
 Result = dict[str, Any]
 """What `--json` keeps."""
 
-NAMES: Final = (
-    "against", "archive", "cache-bounds", "cache-speed", "celery-faults", "celery-soak", "celery-speed", "clear",
-    "failover", "false-alarms", "fleet", "idle", "job-queue-soak", "large-store", "moments", "prices", "programs",
-    "read-scaling", "restart", "scan", "sick", "sockets", "steady", "tasks", "tasks-soak",
-)  # fmt: skip
+MODULES: Final = {
+    "against": "load.against",
+    "archive": "recovery.archive",
+    "cache-bounds": "cache.bounds",
+    "cache-speed": "cache.speed",
+    "celery-faults": "celery.faults",
+    "celery-soak": "celery.soak",
+    "celery-speed": "celery.speed",
+    "clear": "large_store.clear",
+    "failover": "recovery.failover",
+    "false-alarms": "sick.false_alarms",
+    "fleet": "fleet.benchmark",
+    "idle": "load.idle",
+    "large-store": "large_store.benchmark",
+    "moments": "recovery.moments",
+    "prices": "prices.benchmark",
+    "programs": "programs.benchmark",
+    "queue-soak": "tasks.queue_soak",
+    "read-scaling": "load.read_scaling",
+    "restart": "recovery.restart",
+    "scan": "large_store.scan",
+    "sick": "sick.benchmark",
+    "sockets": "sockets.benchmark",
+    "steady": "steady.benchmark",
+    "tasks": "tasks.speed",
+    "tasks-soak": "tasks.soak",
+}
 _DEFAULT: Final = " (default: %(default)s)"
 
 
@@ -208,10 +230,10 @@ def kept(path: Path, benchmark: str) -> Result:
 def main(arguments: Sequence[str]) -> int:
     """Run the benchmark that the first argument names; returns the exit status."""
     chooser = argparse.ArgumentParser("python -m bench", description=__doc__)
-    chooser.add_argument("name", choices=NAMES, metavar="NAME", help=", ".join(NAMES))
+    chooser.add_argument("name", choices=MODULES, metavar="NAME", help=", ".join(MODULES))
     name = chooser.parse_args(arguments[:1]).name
     try:
-        benchmark = importlib.import_module(f"bench.{name.replace('-', '_')}")
+        benchmark = importlib.import_module(f"bench.{MODULES[name]}")
         benchmark.add_options(parser := Parser(name, benchmark.__doc__))
         options = parser.parse_args(arguments[1:])
         result = kept(options.report, benchmark.__name__) if options.report else measure(benchmark, options)

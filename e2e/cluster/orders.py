@@ -6,7 +6,7 @@ from typing import Any
 
 
 def told(log: str, kind: str) -> list[str]:
-    """The rest of each line of ``e2e/customers.py`` that begins with this word."""
+    """The rest of each line of ``e2e/cluster/pods/customers.py`` that begins with this word."""
     return [line.removeprefix(f"{kind} ") for line in log.splitlines() if line.startswith(f"{kind} ")]
 
 

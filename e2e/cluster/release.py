@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 CHART: Final = Path(os.environ.get("KVORUM_E2E_CHART", ROOT / "helm" / "kvorum"))
-WORKLOAD: Final = ROOT / "e2e" / "workload.py"
+WORKLOAD: Final = ROOT / "e2e/cluster/pods/workload.py"
 
 NAME: Final = "kvorum"
 """Release, StatefulSet and client Service: the chart calls them all like the release, if that says kvorum."""
@@ -281,7 +281,7 @@ class Release:
         return ",".join([service, *pods])
 
     def in_pod(self, *arguments: str, pod: str | None = None, timeout_s: float = 120.0) -> str:
-        """Run ``e2e/workload.py`` inside a pod of the cluster."""
+        """Run ``e2e/cluster/pods/workload.py`` inside a pod of the cluster."""
         where = pod or self.running()[0]
         script = WORKLOAD.read_text(encoding="utf-8")
         return self.kubectl(

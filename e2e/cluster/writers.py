@@ -1,4 +1,4 @@
-"""The pod that runs ``e2e/workload.py`` while the scenarios break things."""
+"""The pod that runs ``e2e/cluster/pods/workload.py`` while the scenarios break things."""
 
 from __future__ import annotations
 

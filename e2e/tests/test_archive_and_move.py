@@ -1,4 +1,4 @@
-"""The log archive, and moving a subspace, under the load of ``e2e/clerks.py``."""
+"""The log archive, and moving a subspace, under the load of ``e2e/cluster/pods/clerks.py``."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ PREFIX: Final = f"s3://{BUCKET}/kvorum/"
 LOSS_MAX_S: Final = 2.0
 """The archiver outlasts the nodes, and copies closely meanwhile."""
 ARCHIVERS: Final = ("--selector", "app.kubernetes.io/component=archive")
-CLERKS: Final = (ROOT / "e2e" / "clerks.py").read_text(encoding="utf-8")
+CLERKS: Final = (ROOT / "e2e/cluster/pods/clerks.py").read_text(encoding="utf-8")
 READ: Final = "import json, kvorum; print(json.dumps(list(kvorum.connect().items())))"
 
 

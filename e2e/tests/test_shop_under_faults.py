@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.cluster
 
 SHOP: Final = ROOT / "docs" / "shop"
-CUSTOMERS: Final = ("python", "-c", (ROOT / "e2e" / "customers.py").read_text(encoding="utf-8"))
+CUSTOMERS: Final = ("python", "-c", (ROOT / "e2e/cluster/pods/customers.py").read_text(encoding="utf-8"))
 URL: Final = "http://shop:8000"
 PODS: Final = ("pods", "--selector=app=shop")
 SETTINGS: Final = {"SHOP_STOCK": "1000000", "SHOP_ORDERS_PER_MINUTE": "1000000", "SHOP_NIGHT": "* * * * *"}

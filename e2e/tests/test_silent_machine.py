@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-PAUSES: Final = (ROOT / "e2e" / "pauses.py").read_text(encoding="utf-8")
+PAUSES: Final = (ROOT / "e2e/cluster/pods/pauses.py").read_text(encoding="utf-8")
 LIMITS_S: Final = {"write": 2.0, "connect": 2.0, "watch": 3.0}
 CUT_S: Final = 15.0
 """Shorter than Kubernetes takes to notice, so the Service sends connections to the silent pod all the time."""

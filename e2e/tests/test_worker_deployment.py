@@ -1,4 +1,4 @@
-"""The Deployment of docs/workers.md, on the tasks of ``e2e/errands.py``."""
+"""The Deployment of docs/workers.md, on the tasks of ``e2e/cluster/pods/errands.py``."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 pytestmark = pytest.mark.cluster
 
-ERRANDS: Final = (ROOT / "e2e" / "errands.py").read_text(encoding="utf-8")
+ERRANDS: Final = (ROOT / "e2e/cluster/pods/errands.py").read_text(encoding="utf-8")
 WORKERS: Final = "deployment/shop-worker"
 ALERT: Final = "KvorumQueueWithoutWorkers"
 NAMES_IN_METRICS: Final = {"config.http.queue_names": "always"}

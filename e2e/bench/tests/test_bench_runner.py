@@ -18,7 +18,7 @@ from bench.verdicts import at_most
 @pytest.fixture
 def toy(monkeypatch):
     """A benchmark in place of `idle`, on a machine whose foreign CPU time rises by `before` and `during` seconds."""
-    toy = SimpleNamespace(__name__="bench.idle", before=0.0, during=0.0, ran=0, published=[], foreign=0.0)
+    toy = SimpleNamespace(__name__="bench.load.idle", before=0.0, during=0.0, ran=0, published=[], foreign=0.0)
 
     def run(harness):
         toy.ran += 1
@@ -39,7 +39,7 @@ def toy(monkeypatch):
         toy.foreign += toy.before
 
     toy.run, toy.add_options, toy.publish = run, add_options, toy.published.append
-    monkeypatch.setitem(sys.modules, "bench.idle", toy)
+    monkeypatch.setitem(sys.modules, "bench.load.idle", toy)
     monkeypatch.setattr(machine, "foreign_cpu_seconds", lambda: toy.foreign)
     monkeypatch.setattr(machine, "time", SimpleNamespace(monotonic=float, perf_counter=float, sleep=pass_time))
     return toy

@@ -8,9 +8,9 @@ from collections import Counter
 
 import pytest
 
-from bench.fleet_crowd import Note, no_error
-from bench.fleet_overload import recovery_s
-from bench.fleet_turns import Turns
+from bench.fleet.crowd import Note, no_error
+from bench.fleet.overload import recovery_s
+from bench.fleet.turns import Turns
 from bench.machine import ROOT
 from kvorum_client import LeaseLostError
 

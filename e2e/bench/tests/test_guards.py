@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench import against, runner
-from bench.comparison import Comparison
+from bench import runner
+from bench.load import against
+from bench.load.comparison import Comparison
 
 
 @pytest.mark.parametrize(("rate", "holds"), [(800, True), (700, False)])

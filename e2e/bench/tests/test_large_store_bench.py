@@ -8,12 +8,14 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench import large_store, large_store_meter, runner
+from bench import runner
 from bench.clusters import BenchError
-from bench.large_store import EARLIER, ETCD, OURS, TENTH
-from bench.large_store_meter import Meter, Row
-from bench.large_store_sites import Store
-from bench.large_store_verdicts import memory_limit_mib
+from bench.large_store import benchmark as large_store
+from bench.large_store import meter as large_store_meter
+from bench.large_store.benchmark import EARLIER, ETCD, OURS, TENTH
+from bench.large_store.meter import Meter, Row
+from bench.large_store.sites import Store
+from bench.large_store.verdicts import memory_limit_mib
 from kvorum_client import OutcomeUnknownError, QuotaExceededError
 
 AT_LIMITS = Row(seconds=13, peak_mib=960, slowest_write_s=0.999)

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from bench import prices
 from bench.clusters import BenchError
+from bench.prices import benchmark as prices
 
 BEFORE = {"set: leader: byte codes": 1000, "job: all: requests": 0.1, "get: followers: system calls": 0}
 

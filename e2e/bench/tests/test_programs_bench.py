@@ -9,8 +9,10 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from bench import programs, programs_page, runner
-from bench.programs_load import CALLS, LEADER_READ, OVERWRITTEN_SCAN, READS, Program, Run, WrongAnswerError, random_text
+from bench import runner
+from bench.programs import benchmark as programs
+from bench.programs import page as programs_page
+from bench.programs.load import CALLS, LEADER_READ, OVERWRITTEN_SCAN, READS, Program, Run, WrongAnswerError, random_text
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGE = "docs/performance.md"
@@ -78,7 +80,10 @@ def test_further_rows_get_a_table_for_each_pair_of_stores_and_count_in_no_mean()
 def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
     """The page names the load of the run, not that of the moment."""
     figures = _report()
-    result = {name: figures.pop(name) for name in ("commit", "load")} | {"benchmark": "bench.programs", "error": None}
+    result = {name: figures.pop(name) for name in ("commit", "load")} | {
+        "benchmark": "bench.programs.benchmark",
+        "error": None,
+    }
     result["machine"] = {name: figures.pop(name) for name in ("cpu", "cores", "memory_gib", "fsync_ms")}
     result["machine"]["python"], result["load"] = "3.11", {"before": 0, "during": 0.01, "worst": 0.02}
     result |= {"figures": figures, "ratios": {}, "verdicts": [], "publishable": True}

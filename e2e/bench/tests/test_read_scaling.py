@@ -2,9 +2,9 @@
 
 import pytest
 
-from bench import read_scaling
 from bench.clusters import BenchError
-from bench.cpu_shares import find_parent, set_quota
+from bench.load import read_scaling
+from bench.load.cpu_shares import find_parent, set_quota
 
 
 @pytest.mark.parametrize(

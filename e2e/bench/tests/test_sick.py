@@ -10,9 +10,9 @@ import pytest
 
 from bench.clusters import BenchError
 from bench.machine import ROOT
-from bench.sick import Trial
-from bench.sick_programs import Record
-from bench.sick_rows import Row, complaints, verdicts_of, waits_of
+from bench.sick.benchmark import Trial
+from bench.sick.programs import Record
+from bench.sick.rows import Row, complaints, verdicts_of, waits_of
 
 
 @pytest.mark.extended

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from bench import downtime, runner
-from bench.steady_verdicts import judge
+from bench import runner
+from bench.recovery import downtime
+from bench.steady.verdicts import judge
 
 
 def _window(**figures):

@@ -1,0 +1,28 @@
+"""The calls with large values that `prices` counts. They have a cluster of their own, so they move no other price."""
+
+import os
+from typing import Final
+
+import kvorum
+from bench.prices.calls import NODES, Counting, lockstep, main, repeat
+
+VALUE_BYTES: Final = 100_000
+"""A socket takes such a value at once, so the kernel's timing does not decide in how many pieces it arrives."""
+CALLS: Final = 32
+
+
+def large_calls(counting: Counting) -> None:
+    """One blocking program. Each copy of the value needs a buffer, so the buffers count too."""
+    lockstep.lockstep_count_buffers()
+    value = os.urandom(VALUE_BYTES)
+    with kvorum.connect(f"{counting.cluster.url}?values=bytes") as db:
+        calls = {"large set": lambda n: db.set(("key", n), value), "large get": lambda n: db.get(("key", n))}
+        for name, call in calls.items():
+            repeat(call, CALLS)
+            with counting.count(name, CALLS, {"caller", *NODES}):
+                repeat(call, CALLS)
+        assert db.get(("key", 0)) == value
+
+
+if __name__ == "__main__":
+    main(large_calls)
