@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum.core.cluster import Configuration
-from kvorum.core.cluster_version import BASE, decode_version
+from kvorum.core.cluster_version import BASE, FLOOR, decode_version
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.limits import UNCOMMITTED_BYTES_MAX
 from kvorum.core.machine import LogCut, Role, SnapshotInstalled
@@ -230,10 +230,10 @@ class Inspector:
                     f"{process!r} applies {entry!r}; committed is one of {self.committed.term_at(entry.index)}"
                 )
             if entry.kind == EntryKind.CLUSTER_VERSION:
-                if process.earlier:
+                self._raised[entry.index] = version = decode_version(entry.record, HEADER_BYTES)
+                if process.earlier and version > FLOOR:
                     self._violated(f"{process!r} is given {entry!r}, which its earlier release cannot read")
                 self._disks.probes[Probe.VERSION_RAISED] += 1
-                self._raised[entry.index] = decode_version(entry.record, HEADER_BYTES)
             if entry.kind == EntryKind.CONFIGURATION and (
                 not self.configurations or self.configurations[-1][0] < entry.index
             ):

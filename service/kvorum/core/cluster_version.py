@@ -18,7 +18,7 @@ from typing import Final
 from kvorum.core.errors import LocalError
 
 BASE: Final = 1
-"""What release 0.1.0 does, which knows no cluster version."""
+"""Where every log begins, and all that release 0.1.0 has stored."""
 
 BOUNDED_WORK: Final = 2
 """The work that one entry can cause has a bound, and so have the column families and the size of the data."""
@@ -57,6 +57,13 @@ FENCES: Final = 9
 
 EXACT: Final = 10
 """A key is gone when the clock reaches its deadline, even before its deletion. A commit may count without a limit."""
+
+FLOOR: Final = FENCES
+"""
+Every peer that is let in can apply this version, so a leader raises the cluster to it without asking the members.
+
+Clients' writes wait for that rise. Only code that applies entries, or runs before the rise, needs the lower versions.
+"""
 
 NEWEST: Final = EXACT
 """The highest one that this release can apply."""
