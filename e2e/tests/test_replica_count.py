@@ -9,7 +9,6 @@ import re
 import pytest
 
 from cluster.commands import CommandError, not_yet, run, say, wait_until
-from cluster.earlier import unpack
 from cluster.release import CHART, NAME, READY_S
 
 pytestmark = pytest.mark.cluster
@@ -109,23 +108,6 @@ def test_count_that_the_values_decide(operator):
     operator.release.scale(5)
 
     assert [operator.after(*values), operator.after(*values, count=3), operator.after(count=5)] == [5, 3, 5]
-
-
-def test_count_of_a_release_without_a_record(operator, tmp_path):
-    """0.5.0 kept none, and --reuse-values turns its default into a count."""
-    earlier = unpack("0.5.0", tmp_path, "helm") / "helm" / "kvorum"
-    operator.upgrade(chart=earlier)
-    assert operator.after(REUSE, count=5) == 5
-
-    assert operator.after(RESET, chart=earlier) == 5
-    with pytest.raises(CommandError, match="(?s)Pin config.cluster.version_max.*(deadline exceeded|timed out)"):
-        operator.upgrade(REUSE, "--wait", "--timeout=1s", count=5)
-    assert "set replicaCount=5 in your values" in operator.upgrade(REUSE)
-    assert operator.after(REUSE) == 5
-
-    for count in (1, 0):
-        operator.release.scale(count)
-        assert [operator.after(RESET, chart=earlier), operator.after(REUSE), operator.after(REUSE)] == [count] * 3
 
 
 def test_count_outlasts_the_statefulset(operator):

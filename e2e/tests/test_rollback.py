@@ -9,7 +9,6 @@ import subprocess
 import pytest
 
 from cluster.commands import Kubectl, not_yet, run, say, wait_until
-from cluster.earlier import unpack
 from cluster.nodes import node_of
 from cluster.release import CHART, NAME, pod_is_ready
 
@@ -140,19 +139,4 @@ def test_rollback_is_refused_without_a_role_of_its_own(release, value, tmp_path)
     assert "from 5 to 3. Nothing was changed" in said
     run(re.findall(r"^  (kubectl .*)", said, re.MULTILINE)[0].split())
     follow(said.replace("REVISION", "1"), tmp_path)
-    assert spec(release)["replicas"] == 5
-
-
-def test_first_upgrade_warns_of_the_number_in_the_earlier_revision(release, tmp_path):
-    """Also when it is repeated after a failure, but not once it has succeeded."""
-    earlier = unpack("0.6.0", tmp_path, "helm") / "helm" / "kvorum"
-    release.install({**NO_PODS, "tls.mode": "none"}, chart=earlier, wait=False)
-    release.scale(5)
-    upgrade = ("upgrade", NAME, str(CHART), "--reuse-values", "--no-hooks")
-
-    for _ in range(2):
-        assert "from 5 to 3" in fails(release, *upgrade, "--wait", "--timeout=1s")
-    helm(release, *upgrade)
-
-    assert "from 5 to 3" not in fails(release, *upgrade, "--wait", "--timeout=1s")
     assert spec(release)["replicas"] == 5

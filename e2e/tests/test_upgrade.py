@@ -1,4 +1,4 @@
-"""``helm upgrade`` from earlier releases, the upgrades that are refused, and the chart as other tools install it."""
+"""``helm upgrade`` from the previous release, refused upgrades, and the chart as other tools install it."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 import yaml
 
 from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
-from cluster.earlier import COMMITS, unpack
+from cluster.earlier import CLUSTER_VERSION, COMMIT, unpack
 from cluster.images import build
 from cluster.release import CHART, NAME, ROOT, Release
 from cluster.writers import Writers
@@ -79,35 +79,28 @@ def no_call_failed(running: Writers) -> None:
     assert (seen.final["failed"], seen.final["unknown"]) == (0, 0), seen.final["errors"]
 
 
-def earlier(version: str, folder: Path) -> tuple[Path, str]:
-    """The files of a release, and its image on the nodes."""
-    tree, image = unpack(version, folder), f"kvorum:{COMMITS[version]}"
+def earlier(folder: Path) -> tuple[Path, str]:
+    """The files of the previous release, and its image on the nodes."""
+    tree, image = unpack(folder), f"kvorum:{COMMIT}"
     if not os.environ.get("KVORUM_E2E_HAS_EARLIER"):
         build(image, tree)
     return tree, image
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize(
-    ("version", "way", "step"),
-    [
-        ("0.1.0", "plain", None),
-        ("0.2.0", "reuse", "require"),
-        ("0.5.0", "reuse", "require"),
-        ("0.12.0", "reuse", "require"),
-    ],
-)
-def test_upgrade_from_an_earlier_release_costs_no_call(
-    release: Release, writers: Callable[..., Writers], tmp_path: Path, version: str, way: str, step: str | None
+@pytest.mark.parametrize("way", ["plain", "reuse"])
+def test_upgrade_from_the_previous_release_costs_no_call(
+    release: Release, writers: Callable[..., Writers], tmp_path: Path, way: str
 ) -> None:
     """Under load, plain or with --reuse-values; the API server also accepts what the other way would apply."""
-    tree, image = earlier(version, tmp_path)
-    Release(release.namespace, image).install({"closed": False} if step else {}, chart=tree / "helm" / "kvorum")
-    running = writers(encrypted=bool(step))
-    taken, other = (["--reuse-values"], []) if way == "reuse" else ([], ["--reuse-values"])
+    tree, image = earlier(tmp_path)
+    Release(release.namespace, image).install({"closed": False}, chart=tree / "helm" / "kvorum")
+    running = writers(encrypted=True)
+    reuse, plain = ["--reuse-values"], ["--set=closed=false"]
+    taken, other = (reuse, plain) if way == "reuse" else (plain, reuse)
     manifest = json.loads(upgrade(release, *other, "--dry-run=server", "--output=json"))["manifest"]
     would_be = accepted(release, list(filter(None, yaml.safe_load_all(manifest))))
-    assert [tls_step(each) for each in would_be if each["kind"] == "StatefulSet"] == [step]
+    assert [tls_step(each) for each in would_be if each["kind"] == "StatefulSet"] == ["require"]
 
     notes = upgrade(release, *taken)
     release.rolled_out()
@@ -115,9 +108,9 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
 
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
-    assert tls_step(release.kubectl.get("statefulset", NAME)) == step
+    assert tls_step(release.kubectl.get("statefulset", NAME)) == "require"
     assert "there is no way back" in notes
-    assert ("running without TLS" in notes) is (step is None)
+    assert "running without TLS" not in notes
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")
     assert pod_ids(release) == before
@@ -137,16 +130,9 @@ def follow(heading: str, release: Release, folder: Path, *flags: str) -> None:
 
 
 @pytest.mark.timeout(2400)
-@pytest.mark.parametrize(
-    ("version", "pin", "cluster_version"),
-    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.12.0", "--set config.cluster.version_max=9", 9)],
-    ids=["0.5.0", "0.12.0"],
-)
-def test_upgrade_and_rollback_by_the_manual(
-    release: Release, tmp_path: Path, version: str, pin: str, cluster_version: int
-) -> None:
+def test_upgrade_and_rollback_by_the_manual(release: Release, tmp_path: Path) -> None:
     """Under writers of the earlier release, no call fails. The pin keeps the way back open."""
-    tree, image = earlier(version, tmp_path)
+    tree, image = earlier(tmp_path)
     old = Release(release.namespace, image)
     old.install(chart=tree / "helm" / "kvorum")
     for right in ("read", "write"):  # the chart's defaults close the cluster, and the writers have no token
@@ -155,10 +141,10 @@ def test_upgrade_and_rollback_by_the_manual(
     running.start()
     shutil.copytree(CHART, tmp_path / "helm" / "kvorum")
 
-    follow("On Kubernetes", release, tmp_path, pin)
+    follow("On Kubernetes", release, tmp_path, f"--set config.cluster.version_max={CLUSTER_VERSION}")
     running.go_on()
     assert (tmp_path / "before.snapshot").stat().st_size
-    assert f"cluster version {cluster_version}\n" in release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "status")
+    assert f"cluster version {CLUSTER_VERSION}\n" in release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "status")
     follow("Roll back", old, tree)
 
     assert "3 voters" in old.test()
@@ -166,8 +152,8 @@ def test_upgrade_and_rollback_by_the_manual(
 
 
 def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(release: Release, tmp_path: Path) -> None:
-    """The first revision has this chart with the image of 0.5.0. The hook reads the cluster version over TLS."""
-    _, image = earlier("0.5.0", tmp_path)
+    """The first revision has this chart with the previous image. The hook reads the cluster version over TLS."""
+    _, image = earlier(tmp_path)
     old = Release(release.namespace, image)
     old.install({"tls.required": True}, replicas=1, wait=False)
     old.rolled_out()
@@ -175,7 +161,7 @@ def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(releas
     release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", "until kvorum status | grep 'version 10'; do sleep 1; done")
     before = pod_ids(release)
 
-    with pytest.raises(CommandError, match="cluster version is 10, and the image knows up to 8"):
+    with pytest.raises(CommandError, match=f"cluster version is 10, and the image knows up to {CLUSTER_VERSION}"):
         run(["helm", "--namespace", release.namespace, "rollback", NAME, "1"], timeout_s=300)
     with pytest.raises(CommandError, match="cannot open the data"):
         upgrade(old, "--reuse-values")

@@ -247,7 +247,7 @@ def test_archiver_outlasts_a_drain_that_has_a_unit():
     assert "97s" in [variable["value"] for variable in container["env"]]
 
 
-def test_probes_of_the_archiver_ask_its_file_and_pass_with_an_older_image(tmp_path):
+def test_probes_of_the_archiver_ask_its_file(tmp_path):
     """The archiver has begun, and has stored nothing."""
     (container,) = objects(*BUCKET, ARCHIVE, PROVE)["Deployment", "kvorum-archive"]["spec"]["template"]["spec"][
         "containers"

@@ -50,7 +50,7 @@ def pods(objects: list[dict]) -> dict[str, dict]:
 def reusing(folder: Path) -> Path:
     """Today's chart with the values.yaml of the previous one, which is what --reuse-values renders."""
     chart = shutil.copytree(CHART, folder / "kvorum")
-    shutil.copy(unpack("0.12.0", folder, "helm") / "helm" / "kvorum" / "values.yaml", chart)
+    shutil.copy(unpack(folder, "helm") / "helm" / "kvorum" / "values.yaml", chart)
     return chart
 
 
