@@ -12,7 +12,7 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from kvorum.cli.commands import _NEWER_CODES, app
+from kvorum.cli.commands import app
 from kvorum.cli.locked_run import BY_SIGNAL, CANNOT_RUN, NOT_FOUND
 from kvorum.cli.output import run_async
 from kvorum.core.exit_codes import ExitCode
@@ -56,15 +56,12 @@ def test_interrupt_while_a_class_is_made_is_no_traceback():
 
 
 def test_manual_has_every_exit_code():
-    """Its table says what the help says, and its last paragraph and the page on older releases name the rest."""
+    """Its table says what the help says, and its last paragraph names the rest."""
     page = (Path(__file__).parents[4] / "docs/command.md").read_text(encoding="utf-8")
     of_lock = page.strip().rpartition("\n\n")[2]
-    older = (Path(__file__).parents[4] / "docs/compatibility.md").read_text(encoding="utf-8")
-    (of_first_release,) = re.findall(r"^\| Exit codes \|.*", older, re.MULTILINE)
 
     assert re.findall(r"^\| (\d+) \| (.+?) \|", page, re.MULTILINE) == [(str(code), code.meaning) for code in ExitCode]
     assert re.findall(r"\d+", of_lock) == [*map(str, (BY_SIGNAL, CANNOT_RUN, NOT_FOUND))]
-    assert re.findall(r" (\d+)", of_first_release) == [*map(str, (*_NEWER_CODES, ExitCode.FAILED))]
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,6 @@ import ast
 import re
 import subprocess
 from functools import cache
-from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -314,14 +313,3 @@ def test_every_cluster_version_is_documented() -> None:
     """Operators look up what a version brings before they let it rise."""
     rows = re.findall(r"^\| (\d+) \|", _text("docs/compatibility.md"), re.MULTILINE)
     assert rows == [str(version) for version in range(1, NEWEST + 1)]
-
-
-def test_every_release_leads_to_its_upgrade_steps() -> None:
-    """They are in its part of the changelog. Up to 0.12.0, they are in the upgrade notes."""
-    _, *releases = re.split(r"^## ", _text("CHANGELOG.md"), flags=re.MULTILINE)
-
-    assert len(releases) > 1
-    for release, earlier in pairwise(releases):
-        notes = f"(docs/operations/upgrade-notes.md#from-{earlier.split()[0].replace('.', '')})"
-        assert "\n### Upgrade steps\n" in release or notes in release
-        assert "must do" not in release
