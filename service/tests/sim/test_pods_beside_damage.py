@@ -11,6 +11,7 @@ from kvorum.rebuild.report import Phase
 from kvorum_sim.steps import Step
 from kvorum_sim.volume import COLD_TABLE
 from tests.sim.pods import GRACE_S, StatefulSet, data_is_there, grown, lead
+from tests.support.worlds import written
 
 NOTICE_S = 1
 """Until the peers have heard of damage, or of a rebuild."""
@@ -66,6 +67,24 @@ def test_sound_pods_stay_members_and_scaling_back_heals(replicas, remaining, alg
         assert [pods.world.disk(ordinal).incarnation for ordinal in range(replicas)] == disks
 
     play(story, replicas=replicas, leader=remaining, damaged=range(remaining), algorithm=algorithm)
+
+
+def test_damaged_pod_is_ready_while_the_sound_pods_wait_to_stop():
+    """They take no clients, so the Service would have no pod."""
+
+    async def story(pods):
+        assert not pods.pod_state(0).serves
+        pods.scale(1)
+        await pods.world.until(lambda: pods.pod_state(0).serves, within_s=10, what="a Ready pod")
+        for _ in range(8):
+            await asyncio.sleep(10)
+            assert (pods.pod_state(0).serves, pods.present) == (True, {0, 1, 2})
+        await written(pods.world, 0, 1, b"meanwhile")
+        await surplus_pods_end(pods)
+        pods.scale(3)
+        await pods.settled(range(3))
+
+    play(story)
 
 
 def test_one_sound_pod_is_enough():

@@ -109,6 +109,11 @@ def _symptom(facts: Facts) -> str | None:
     return facts.failure or next((reason for reason in facts.slow if len(_swifter(facts, reason)) >= needed), None)
 
 
+def _somebody_serves(facts: Facts) -> bool:
+    """Whether clients have another node to go to. A peer that is stopping still votes, but takes no clients."""
+    return any(told.can_lead and not told.ails for told in facts.peers.values())
+
+
 def _heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
     """Those of some peers that can take over, the best first."""
     able = [peer for peer in facts.caught_up if peer in among and facts.peers[peer].can_lead]
@@ -169,7 +174,7 @@ class Judge:
             heir = self._transfer(now, _heirs(facts, better)) if now >= self._transfer_from else None
             return Verdict(Sickness.DAMAGED, ails=True, heir=heir)
         self._attempts, self._transfer_from = 0, -inf
-        is_spared = facts.is_stuck or len(healthy) >= facts.quorum
+        is_spared = facts.is_stuck or (len(healthy) >= facts.quorum and _somebody_serves(facts))
         return Verdict(Sickness.DAMAGED, ails=True, aside=is_spared and not facts.awaits_heir, defers=bool(better))
 
     def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
@@ -184,7 +189,7 @@ class Judge:
             better = sum(not told.ails for told in facts.peers.values())
         else:
             better = len(_swifter(facts, symptom))
-        return better >= facts.quorum and not facts.awaits_heir
+        return better >= facts.quorum and _somebody_serves(facts) and not facts.awaits_heir
 
     def _note_office(self, now: float, facts: Facts) -> None:
         if not facts.leads:

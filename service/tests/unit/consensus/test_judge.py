@@ -16,6 +16,7 @@ def peer(sickness=None, *, ails=False, can_lead=True, **waits):
 
 WELL, SLOW = peer(), peer(disk=0.2)
 AILING, RECOVERING = peer("cpu", ails=True), peer("disk")
+STOPPING = peer(can_lead=False)
 DISK = {"disk": 0.2}
 
 
@@ -36,6 +37,9 @@ CASES = {
     "damaged beside a healthy majority": (damaged(WELL, WELL), "damaged", True, 1),
     "two damaged nodes": (damaged(DAMAGED, WELL), "damaged", False, 2),
     "damaged, and a peer is down": (damaged(WELL), "damaged", False, 1),
+    "damaged, and a peer stops": (damaged(STOPPING, WELL), "damaged", True, 2),
+    "damaged, and all peers stop": (damaged(STOPPING, STOPPING), "damaged", False, None),
+    "slow, and all peers stop": (facts(STOPPING, STOPPING), "disk", False, None),
     "all damaged": (damaged(DAMAGED, DAMAGED), "damaged", False, None),
     "stuck beside a damaged peer": (damaged(DAMAGED, is_stuck=True), "damaged", True, 1),
     "healthy": (facts(WELL, WELL, slow={}), None, False, None),
