@@ -64,7 +64,7 @@ check: $(READY) ## check format, lint, types, imports and house rules; changes n
 	@$(BIN)/ruff check .
 	@$(BIN)/mypy
 	@$(BIN)/python docs/scripts/check_examples.py
-	@PYTHONPATH=service:client $(BIN)/lint-imports
+	@PYTHONPATH=service:client $(BIN)/lint-imports .ci/imports.toml
 	@$(BIN)/pytest --quiet service/tests/unit/house $(TESTS)
 
 ##@ The checkout

@@ -1,9 +1,9 @@
 """
-The paths that modules had before they moved into rooms.
+The module paths that stored data names, and the modules that have their classes.
 
-Imports, pickles and dotted paths in settings still use them. A former path gives the very same module as the present
-one. Classes keep the former path as their ``__module__``, because dead letters, logs and pickles record it, and
-programs of earlier releases read those.
+A pickle in a durable cache, or the ``error_type`` of a dead letter, records the path of a class. So that path must load
+in every later release, and the class keeps it as its ``__module__``. When you move a class that programs can pickle or
+raise, give its module a row.
 """
 
 from __future__ import annotations
@@ -16,48 +16,27 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from types import ModuleType
 
-_MOVES: Final = (  # the former package, the room, and the modules that moved
-    ("", "._base", "arguments counters inline interrupts lookup retry"),
-    ("", "._connections", "connection line pool structs tls tokens wire"),
-    ("", "._core", "identity survey"),
-    ("", "._topology", "leader waiting"),
-    ("", "._calls", "batches calls direct inquiries moments sessions starts watch"),
-    ("", "._transactions", "atomic attempts contention overlay transaction"),
-    ("", "._api", "client inspection notation past reads"),
-    (".database", "._base", "beside_gevent"),
-    (".database", ".database._aio", "aio aio_transaction changes given joining leases pending renewal swap"),
-    (".database", ".database._aio", "cbor codecs embedded owned url"),
-    (".database", ".database._blocking", "blocking blocking_leases blocking_transaction bridge loop_thread"),
-    (".tasks", ".tasks._stored", "errors joins purging records schedules steps store stored_schedules tally totals"),
-    (".tasks", ".tasks._logging", "failures logs scopes"),
-    (".tasks", ".tasks._api", "app handles hooks schedule_calls settings waiters"),
-    (".tasks", ".tasks._attempt", "progress running soft_timeout stacks stopwatch"),
-    (".tasks", ".tasks._parent", "chores engine heads line slots"),
-    (".tasks", ".tasks._processes", "child children forker inherited leftovers program reports spawn"),
-    # Newer modules with public classes. Their pickles and logs must not record a room either.
-    (".database", ".database._aio", "mirror mirror_snapshot"),
-    (".database", ".database._blocking", "blocking_mirror"),
-)
-_OF_BACKENDS: Final = {  # private, but the pickles or the tests of 0.8.0 name them
-    "_django_sessions": "backends._django.sessions",
-    "_entries": "backends._caches.durable.entries",
-    "_inbox": "backends._messages.inbox",
-    "_ledger": "backends._caches.durable.ledger",
-    "_lock": "backends._django.lock",
-    "_memory": "backends._caches.memory.entries",
-    "_patterns": "backends._django.patterns",
-    "_places": "_sharing.relative_paths",
-    "_settings": "backends._base.settings",
-    "_space": "backends._base.store_space",
-    "_sweep": "backends._caches.durable.eviction",
-    "_sweeper": "backends._caches.durable.sweeper",
-    "_topics": "backends._messages.topics",
+_MODULES: Final = {
+    "backends._django_sessions": "backends._django.sessions",
+    "backends._lock": "backends._django.lock",
+    "backends._sweeper": "backends._caches.durable.sweeper",
+    "counters": "_base.counters",
+    "database.cbor": "database.values.cbor",
+    "database.changes": "database.watches.changes",
+    "database.codecs": "database.values.codecs",
+    "database.leases": "database.locks.aio",
+    "database.mirror_snapshot": "database.watches.mirror_snapshot",
+    "recipes.jobs": "queues.jobs",
+    "tasks.failures": "tasks._logging.failures",
+    "tasks.handles": "tasks._api.handles",
+    "tasks.records": "tasks._stored.records",
+    "tasks.running": "tasks._attempt.running",
+    "tasks.soft_timeout": "tasks._attempt.soft_timeout",
+    "tasks.stored_schedules": "tasks._stored.stored_schedules",
+    "tls": "_connections.tls",
+    "tokens": "_connections.tokens",
 }
-PRESENT_PATH: Final = {
-    f"kvorum_client{package}.{name}": f"kvorum_client{room}.{name}"
-    for package, room, names in _MOVES
-    for name in names.split()
-} | {f"kvorum_client.backends.{former}": f"kvorum_client.{present}" for former, present in _OF_BACKENDS.items()}
+PRESENT_PATH: Final = {f"kvorum_client.{stored}": f"kvorum_client.{present}" for stored, present in _MODULES.items()}
 
 
 def keep_former_paths() -> None:

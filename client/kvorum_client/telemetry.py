@@ -13,7 +13,7 @@ from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from kvorum_client._connections.pool import split_endpoint
 from kvorum_client.observer import Observer
-from kvorum_idl._clock import perf_counter
+from kvorum_idl.clock import perf_counter
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider

@@ -11,19 +11,19 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from kvorum_client import _former, _toolkit
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.inline import here, next_of, on_loop, the_loop
 from kvorum_client._base.interrupts import is_interrupt
 from kvorum_client._calls.watch import WAIT_S as WATCH_WAIT_S
 from kvorum_client._transactions.transaction import WATCH_RANGES_MAX
-from kvorum_client.database._aio.codecs import codec_named, decode_value, encode_value
-from kvorum_client.database._aio.embedded import never_own
-from kvorum_client.database._aio.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
-from kvorum_client.database._aio.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
-from kvorum_client.database._aio.pending import noted_step
-from kvorum_client.database._aio.url import parse
-from kvorum_client.database._blocking.bridge import Bridge
+from kvorum_client.database import isolation
+from kvorum_client.database.bridge import Bridge
+from kvorum_client.database.locks.aio import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database.opening.embedded import never_own
+from kvorum_client.database.opening.url import parse
+from kvorum_client.database.transactions.pending import noted_step
+from kvorum_client.database.values.codecs import codec_named, decode_value, encode_value
+from kvorum_client.database.values.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
 from kvorum_client.subspace import Key
 
 if TYPE_CHECKING:
@@ -66,7 +66,6 @@ __all__ = [
     "values_of",
 ]
 
-_former.keep_former_paths()
 
 T = TypeVar("T")
 
@@ -88,7 +87,7 @@ def current_task() -> asyncio.Task[Any] | None:
 
 def check_url(url: str | None) -> None:
     """Raise the ValueError that `connect` would raise for a malformed URL, and open nothing."""
-    (_toolkit.isolation.redirected if _toolkit.isolation.is_on else parse)(url)
+    (isolation.redirected if isolation.is_on else parse)(url)
 
 
 def values_of(url: str | None) -> str:

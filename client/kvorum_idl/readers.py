@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from kvorum_idl._strings import StringStructs
+    from kvorum_idl.strings import StringStructs
 
 APPENDED_FROM: Final = 20
 """Field ids of requests from here on are kvorum's own; a client of the predecessor never sends one."""

@@ -6,7 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any
 
 import kvorum_client
-from kvorum_client import database, recipes, telemetry, toolkit
+from kvorum_client import database, queues, recipes, telemetry, toolkit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -15,7 +15,9 @@ if TYPE_CHECKING:
 def public() -> Iterator[tuple[str, Any]]:
     """Each function, class, method and property."""
     things = {
-        getattr(module, name) for module in (kvorum_client, database, recipes, toolkit) for name in module.__all__
+        getattr(module, name)
+        for module in (kvorum_client, database, queues, recipes, toolkit)
+        for name in module.__all__
     }
     for thing in things | {telemetry.Telemetry}:
         if inspect.isfunction(thing):

@@ -15,7 +15,7 @@ import pytest
 import kvorum
 from kvorum.app import reports
 from kvorum.testing import LocalCluster
-from kvorum_client._toolkit import Inspector
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.backends._base.session_keys import SessionName
 from kvorum_client.backends._base.store_space import guess_space
 from kvorum_client.backends._caches.durable import entries as durable
@@ -51,7 +51,7 @@ def store(monkeypatch):
 
 def requests_of(cache, monkeypatch):
     """The methods of the requests that are made from now on."""
-    caller, methods = cache._connection.db.client._caller, []
+    caller, methods = cache._connection.db.client.caller, []
     call = caller.call
 
     def noted(method, *given, **options):

@@ -103,7 +103,7 @@ async def test_a_session_is_created_and_saved_with_one_request_each(values, monk
     """Also by another request of the site, which has loaded it."""
     await values.db.ping()
     await values.get(KEY)
-    caller, methods = values.db.client._caller, []
+    caller, methods = values.db.client.caller, []
     call = caller.call
     monkeypatch.setattr(caller, "call", lambda *given, **options: methods.append(given[0]) or call(*given, **options))
     assert await values.set_if(KEY, b"1", math.inf, exists=False)

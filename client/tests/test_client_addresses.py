@@ -278,7 +278,7 @@ async def test_calls_through_a_tunnel_never_wait_for_the_members_names(nodes, st
             assert now() - began < 0.1
             await asyncio.sleep(0.2)
 
-        assert "a:1" in client._caller.nodes.pools
+        assert "a:1" in client.caller.nodes.pools
 
 
 def test_slow_lookup_does_not_hold_up_the_end_of_the_program(monkeypatch):

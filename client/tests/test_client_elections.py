@@ -96,7 +96,7 @@ async def test_writer_follows_the_election_after_a_crash(cluster, seed, refuses)
             assert now() - began < 0.07
             await asyncio.sleep(0.005)
 
-        assert client._caller.nodes.leader == cluster.nodes[1].endpoint
+        assert client.caller.nodes.leader == cluster.nodes[1].endpoint
 
 
 @pytest.mark.parametrize("start", range(6))  # the name of a test decides where its clock starts

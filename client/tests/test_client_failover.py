@@ -110,7 +110,7 @@ async def test_set_only_configured_node_lost_goes_to_the_members_it_had_named(no
     async with KvorumClient([nodes[0].endpoint], timeout_s=30.0, random=Random(1)) as client:
         await client.set(b"k", b"v")
         async with asyncio.timeout(60):
-            while not client._caller.nodes.topology.members:
+            while not client.caller.nodes.topology.members:
                 await asyncio.sleep(0)
         assert [1, 0, 0] == [node.count("setKey") for node in nodes], "the others are asked only in need"
         if gone:
@@ -141,7 +141,7 @@ async def test_client_follows_members_that_are_replaced_one_after_the_other(node
     tell()
     try:
         async with KvorumClient([node.endpoint for node in nodes], timeout_s=30.0, random=Random(1)) as client:
-            tracker = client._caller.nodes
+            tracker = client.caller.nodes
             tracker.topology.refresh_s = tracker.topology.interval_s = 0.0  # asks with every call
             for _ in range(25):
                 members.append(make_node())
@@ -335,7 +335,7 @@ async def test_get_search_for_the_leader_does_not_outlast_the_budget(nodes):
         node.on("getStatus", hang)
     endpoints = [node.endpoint for node in nodes]
     async with KvorumClient(endpoints, timeout_s=0.3, random=Random(1)) as client:
-        client._caller.settings = replace(client._caller.settings, status_timeout_s=600.0)  # outlasts the test
+        client.caller.settings = replace(client.caller.settings, status_timeout_s=600.0)  # outlasts the test
 
         with pytest.raises(UnavailableError):
             await client.get(b"k")
@@ -353,7 +353,7 @@ async def test_set_silent_node_is_unknown_when_time_is_up(nodes):
     async with KvorumClient([node.endpoint for node in nodes], timeout_s=1.0) as client:
         with pytest.raises(OutcomeUnknownError, match="did not answer"):
             await client.set(b"k", b"v")
-        assert all(each.retired for each in client._caller.nodes.pools[nodes[0].endpoint].asked if each.in_flight)
+        assert all(each.retired for each in client.caller.nodes.pools[nodes[0].endpoint].asked if each.in_flight)
 
 
 @pytest.mark.parametrize(
@@ -375,7 +375,7 @@ async def test_request_above_what_nodes_take_is_not_sent(nodes, client):
     with pytest.raises(TooLargeError, match="nodes take at most 16,777,216; split it"):
         await client.set(b"k", bytes(17 << 20))
     assert sum(node.count("setKey") for node in nodes) == 0
-    assert client._caller.nodes.leader is not None
+    assert client.caller.nodes.leader is not None
 
 
 @pytest.mark.slow
@@ -463,7 +463,7 @@ async def test_set_at_a_node_that_is_full_uses_the_open_connections(nodes):
 
         assert nodes[0].count("setKey") == 501
         assert 1 <= nodes[0].refused <= 5
-        assert client._caller.nodes.pools[nodes[0].endpoint].rest_s <= 0
+        assert client.caller.nodes.pools[nodes[0].endpoint].rest_s <= 0
 
 
 async def test_client_under_load_opens_further_connections(nodes):
@@ -697,7 +697,7 @@ async def test_call_that_waits_for_the_dials_of_others_does_not_speak_of_full_co
         await asyncio.Event().wait()
 
     async with KvorumClient(["node:1"], connector=silent, connections_max=1) as client:
-        (pool,) = client._caller.nodes.pools.values()
+        (pool,) = client.caller.nodes.pools.values()
         dialling = asyncio.create_task(pool.acquire(Deadline(60)))
         await asyncio.sleep(0)
         with pytest.raises(UnavailableError, match="cannot connect to node:1"):

@@ -9,7 +9,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, Token, UnavailableError
-from kvorum_client._core.identity import Identity
+from kvorum_client._nodes.identity import Identity
 
 OURS, OTHER = "0a" * 16, "0b" * 16
 UNAVAILABLE = {"success": False, "error": "later", "error_code": "UNAVAILABLE"}
@@ -44,7 +44,7 @@ async def test_foreign_node_gets_nothing_but_the_question_who_it_is(nodes, tell,
 
     async with KvorumClient([given.endpoint], strategy=strategy, token=Token("secret"), random=Random(1)) as client:
         await client.set(b"k", b"v")
-        foreign_pool = client._caller.nodes.pools[foreign.endpoint]
+        foreign_pool = client.caller.nodes.pools[foreign.endpoint]
         for call in (
             lambda: client.renew_lease(7),
             lambda: anext(client.watch(from_version=1)),
@@ -91,7 +91,7 @@ async def test_cluster_restored_at_the_given_address_is_followed_and_the_old_one
             tell(node, OTHER, new)
         given.on("setKey", UNAVAILABLE | {"leader_endpoint": new.endpoint})
         while old.connections:
-            await client._caller.nodes.look()
+            await client.caller.nodes.look()
             await asyncio.sleep(0.01)
 
         await client.set(b"k", b"after")

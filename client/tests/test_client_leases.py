@@ -8,7 +8,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import InvalidRequestError, KvorumClient, LeaseInfo, LeaseNotFoundError
-from kvorum_client.database._aio.leases import AsyncLease
+from kvorum_client.database.locks.aio import AsyncLease
 
 
 @pytest.fixture

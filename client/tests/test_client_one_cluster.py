@@ -62,7 +62,7 @@ async def test_lone_node_that_answers_first_gets_no_call(nodes, form, strategy):
         lambda client: client.set(b"k", b"v"),
         lambda client: client.get(b"k"),
         lambda client: client.renew_lease(7),
-        lambda client: client._caller.call("watch", {"ranges": []}),
+        lambda client: client.caller.call("watch", {"ranges": []}),
     ]
     for call in calls:
         async with client_of(nodes, strategy=strategy) as client:

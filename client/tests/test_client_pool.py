@@ -13,7 +13,7 @@ from kvorum_client._base.retry import Deadline
 from kvorum_client._base.times import REDIAL_S
 from kvorum_client._connections.dialling import Monitor
 from kvorum_client._connections.pool import NodePool
-from kvorum_client._core.address import Address, Lateness
+from kvorum_client._nodes.address import Address, Lateness
 from kvorum_client.errors import UnavailableError
 
 

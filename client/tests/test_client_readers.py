@@ -12,7 +12,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer
 import kvorum_idl
 from kvorum_client import tuples
 from kvorum_client._connections.wire import MessageScanner, Method
-from kvorum_client.database._aio.codecs import CODECS, decode_page, decode_pair
+from kvorum_client.database.values.codecs import CODECS, decode_page, decode_pair
 from kvorum_client.subspace import Subspace
 
 SERVICE = kvorum_idl.TransactionalKV

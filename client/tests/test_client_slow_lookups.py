@@ -135,7 +135,7 @@ async def test_client_connects_by_a_lookup_whose_dial_has_given_up(nodes, resolv
         with pytest.raises(UnavailableError):
             await client.set(b"k", b"v")
         resolver[0].set()
-        (pool,) = client._caller.nodes.pools.values()
+        (pool,) = client.caller.nodes.pools.values()
         await pool.open(Deadline(60))
 
         assert pool.connections == 1

@@ -11,8 +11,8 @@ import pytest
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, OutcomeUnknownError, UnavailableError
 from kvorum_client._base.retry import Backoff
-from kvorum_client._core.survey import Survey
-from kvorum_client._topology import waiting
+from kvorum_client._monitor import waiting
+from kvorum_client._nodes.survey import Survey
 from tests.support.waiting import eventually
 
 VOTERS = ("a:1", "b:1", "c:1")
@@ -141,7 +141,7 @@ async def test_node_that_can_only_be_asked_behind_a_call_is_not_called_silent(no
     async with KvorumClient(endpoints, timeout_s=60.0, attempt_timeout_s=60.0) as client:
         write = asyncio.create_task(client.set(b"k", b"v"))
         await eventually(lambda: survivor.count("setKey"))
-        while (survey := await client._caller.nodes.look()).answers:
+        while (survey := await client.caller.nodes.look()).answers:
             await asyncio.sleep(0.01)
         assert survey.fault is None
         decided.set()

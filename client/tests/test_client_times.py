@@ -15,7 +15,7 @@ from kvorum_client._base import times
 from kvorum_client._connections.connection import LOOKS
 
 DOCS = Path(__file__).parents[2] / "docs"
-CLIENT = KvorumClient(["node:1"])._caller.settings
+CLIENT = KvorumClient(["node:1"]).caller.settings
 NOTICED_S = times.SUSPECT_S + times.SUSPECT_S / LOOKS
 """A connection looks at its calls only so often."""
 

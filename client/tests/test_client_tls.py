@@ -14,7 +14,7 @@ import trustme
 from kvorum_client import KvorumClient, Tls, UnavailableError
 from kvorum_client._connections.pool import split_endpoint
 from kvorum_client._connections.tls import connect_tls
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 
 if TYPE_CHECKING:
     from pathlib import Path

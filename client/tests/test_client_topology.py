@@ -10,8 +10,8 @@ import pytest
 
 from kvorum_client import Member, NodeStatus
 from kvorum_client._calls.fence import FENCES
-from kvorum_client._core.address import REDIALS_MAX, Address, Lateness
-from kvorum_client._core.topology import Fault, Topology, Use
+from kvorum_client._nodes.address import REDIALS_MAX, Address, Lateness
+from kvorum_client._nodes.topology import Fault, Topology, Use
 
 A, B, C = OWN = ("a:1", "b:1", "c:1")
 SERVICE = "service:1"

@@ -20,8 +20,8 @@ from kvorum_client import (
     UnavailableError,
     WatchEvent,
     WatchRange,
-    watch,
 )
+from kvorum_client._calls import watch
 from tests.support.garbage import collect_garbage
 from tests.support.waiting import eventually
 
@@ -315,7 +315,7 @@ async def test_watch_finds_the_cluster_after_all_nodes_it_was_given_are_replaced
     nodes, changes, everybody, make_node, status_of
 ) -> None:
     """A client that only watches also keeps its list of members current."""
-    tracker = everybody._caller.nodes
+    tracker = everybody.caller.nodes
     later = make_node()
     await later.start()
     later.on("watch", changes.serve)
@@ -358,7 +358,7 @@ async def test_iteration_that_is_left_gives_its_connection_back(nodes, changes) 
         async for _ in client.watch(from_version=0):
             break
         collect_garbage()
-        pool = client._caller.nodes.pools[nodes[0].endpoint]
+        pool = client.caller.nodes.pools[nodes[0].endpoint]
         while pool._private:
             await asyncio.sleep(0.01)
 

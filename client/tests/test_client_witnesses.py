@@ -6,8 +6,8 @@ from random import Random
 import pytest
 
 from kvorum_client import Member, NodeStatus
-from kvorum_client._core.topology import Topology
-from kvorum_client._core.witnesses import choose
+from kvorum_client._nodes.topology import Topology
+from kvorum_client._nodes.witnesses import choose
 
 A, B, C, D, E = OWN = ("a:1", "b:1", "c:1", "d:1", "e:1")
 SERVICE = "service:1"

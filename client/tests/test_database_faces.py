@@ -12,8 +12,8 @@ import pytest
 
 import kvorum
 from kvorum_client.database import Transaction, transactional
-from kvorum_client.database._aio.codecs import codec_named
-from kvorum_client.database._aio.url import Address, parse
+from kvorum_client.database.opening.url import Address, parse
+from kvorum_client.database.values.codecs import codec_named
 
 PAIRS = sorted(name.removeprefix("Async") for name in kvorum.__all__ if name.startswith("Async"))
 OF_ONE_FACE = {"db", "transaction", "changes", "client", "space", "codec", "beyond", "name_conflict"}

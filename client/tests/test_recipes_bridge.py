@@ -1,4 +1,3 @@
-import importlib
 import threading
 
 import pytest
@@ -53,15 +52,3 @@ def test_an_interrupt_returns_once_the_logic_has_cleaned_up(inline, monkeypatch)
         with pytest.raises(KeyboardInterrupt):
             bridge.drive(logic())
         assert cleaned
-
-
-def test_recipe_of_an_earlier_release_finds_what_it_imports():
-    """These modules have moved."""
-    bridge = importlib.import_module("kvorum_client.recipes.bridge")
-    counters = importlib.import_module("kvorum_client.database.counters")
-
-    with kvorum.connect("memory:") as db:
-        made = bridge.Bridge(db)
-        made.thread.run(bridge.must_be_async(made.db).set("k", 7))
-        assert db.get("k") == 7
-    assert counters.is_counter(counters.as_counter(7))

@@ -8,7 +8,7 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-from kvorum_client.recipes.cron import CronLine
+from kvorum_client._jobs.cron import CronLine
 
 STEP_S = 900
 LINES = {

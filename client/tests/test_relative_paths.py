@@ -7,7 +7,7 @@ import pytest
 from kvorum_client._sharing import databases, relative_paths
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import connect
-from kvorum_client.database._aio.url import Resolved, parse
+from kvorum_client.database.opening.url import Resolved, parse
 from kvorum_client.tasks import Tasks
 
 URL = "file:./data"
@@ -45,9 +45,9 @@ def test_url_is_refused_while_the_other_place_has_a_database(how, existing, tmp_
     made = moved(how, URL, monkeypatch)
     if "used" in existing:
         with pytest.raises(ValueError, match="file:///.*/used/data for that one, or file:///.*/given/data"):
-            parse(made._url)
+            parse(made.url)
     else:
-        assert parse(made._url).directory == str(tmp_path / "given" / "data")
+        assert parse(made.url).directory == str(tmp_path / "given" / "data")
 
 
 @pytest.mark.slow
@@ -59,14 +59,14 @@ def test_open_database_stays_where_it_is(tmp_path, monkeypatch):
     with app.db:
         monkeypatch.chdir("../used")
         assert app.db.get("orders") is None
-        assert parse(app.connection._url).directory == str(tmp_path / "given" / "data")
+        assert parse(app.connection.url).directory == str(tmp_path / "given" / "data")
 
 
 def test_token_and_certificates_are_those_where_the_url_was_given(tmp_path, monkeypatch):
     """Even if only the other place has them."""
     for name in ("given/ca", "used/ca", "used/token"):
         (tmp_path / name).touch()
-    address = parse(moved("argument", "kvorums://a?token_file=token&ca_file=ca", monkeypatch)._url)
+    address = parse(moved("argument", "kvorums://a?token_file=token&ca_file=ca", monkeypatch).url)
     assert (address.token_file, address.tls.ca_file) == (f"{tmp_path}/given/token", f"{tmp_path}/given/ca")
 
 
@@ -74,16 +74,16 @@ def test_two_paths_to_one_database_are_not_refused(tmp_path, monkeypatch):
     """Nor is a working directory that has been deleted."""
     (tmp_path / "data" / "node_0").mkdir(parents=True)
     made = moved("argument", "file:../data", monkeypatch)
-    assert Path(parse(made._url).directory).resolve() == tmp_path / "data"
+    assert Path(parse(made.url).directory).resolve() == tmp_path / "data"
     (tmp_path / "used").rmdir()
-    assert Path(parse(made._url).directory).resolve() == tmp_path / "data"
+    assert Path(parse(made.url).directory).resolve() == tmp_path / "data"
 
 
 def test_url_that_is_given_again_tells_of_the_first_database(tmp_path, monkeypatch, caplog):
     """Tests give one URL in many directories, so each gets its own database."""
     (tmp_path / "given" / "data" / "node_0").mkdir(parents=True)
     moved("argument", URL, monkeypatch)
-    assert parse(Connection(URL)._url).directory == str(tmp_path / "used" / "data")
+    assert parse(Connection(URL).url).directory == str(tmp_path / "used" / "data")
     assert f"has named the one in {tmp_path}/given/data before" in caplog.text
 
 

@@ -81,7 +81,7 @@ async def test_slow_reader_asks_once_for_each_read_and_each_pause(site, calls, t
 async def test_node_of_a_program_tells_a_watch_its_retention():
     """The overview is made for the console, so this holds the field in place."""
     async with kvorum.connect_async("memory:") as db, db.watch("k") as changes:
-        await eventually(lambda: changes._source._calls.retention_s() == 300)
+        await eventually(lambda: changes._source.calls.retention_s() == 300)
 
 
 @simulated

@@ -33,7 +33,7 @@ app.schedule("daily", publish, every=86400)
 def alarm(job): ...
 
 def names():
-    print("names:", *app.tasks, app.schedules["daily"].task.name, *app._hooks.failures, flush=True)
+    print("names:", *app.tasks, app.schedules["daily"].task.name, *app.hooks.failures, flush=True)
 
 def work():
     from kvorum_client.tasks.worker import Settings, work

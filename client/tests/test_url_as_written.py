@@ -9,7 +9,7 @@ import pytest
 from kvorum_client import PermissionDeniedError, Token
 from kvorum_client._sharing import databases, relative_paths
 from kvorum_client.backends import connection
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 
 HARMLESS = [" {}", "{}\r", "{}\r\n", '"{}"', "'{}' ", "“{}”", '"{}" # production', "\ufeff{}", "\udcff\udcfe{}"]
 AT_THE_END = ["{} ", "{} # production", "{}\xa0", "{}\u200b"]

@@ -6,10 +6,10 @@ import warnings
 import pytest
 
 from kvorum_client import KvorumClient, PermissionDeniedError, Token
-from kvorum_client._toolkit import hide_secrets
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import connect_async
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 
 
 def offered_for(url):

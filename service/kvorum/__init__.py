@@ -14,10 +14,12 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from kvorum_client.database import *  # noqa: F403
+    from kvorum_client.queues import *  # noqa: F403
     from kvorum_client.recipes import *  # noqa: F403
     from kvorum_client.tasks import *  # noqa: F403
 
 __version__ = "0.13.0"
+_PACKAGES = ("kvorum_client.database", "kvorum_client.recipes", "kvorum_client.queues", "kvorum_client.tasks")
 _FUNCTIONS = ("connect", "connect_async", "current_job", "report_progress", "transactional")
 
 # An embedded node needs this module, which cannot be imported any more once the main thread has ended.
@@ -38,7 +40,7 @@ def __getattr__(name: str) -> Any:
         from importlib import import_module  # noqa: PLC0415
 
         names: list[str] = []
-        for package in map(import_module, ("kvorum_client.database", "kvorum_client.recipes", "kvorum_client.tasks")):
+        for package in map(import_module, _PACKAGES):
             if name in package.__all__:
                 return getattr(package, name)
             names += package.__all__

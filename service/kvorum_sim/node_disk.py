@@ -12,8 +12,8 @@ from kvorum_sim.volume import Volume
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from kvorum.core._peer_note import PeerNote
     from kvorum.core.ids import Incarnation
+    from kvorum.core.peer_note import PeerNote
     from kvorum.core.snapshot import Manifest
     from kvorum_sim.disk import LogDisk, Shadow
 

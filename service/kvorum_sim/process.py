@@ -47,12 +47,12 @@ if TYPE_CHECKING:
 
     from kvorum.cluster.birth import Listed
     from kvorum.cluster.changes import Change, Outcome
-    from kvorum.core._peer_note import PeerNote
     from kvorum.core.entries import Entry
     from kvorum.core.errors import Refusal
     from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.machine import Effect, Event, Machine, Send
     from kvorum.core.operations import Applied
+    from kvorum.core.peer_note import PeerNote
     from kvorum.core.ports import Greeting, PeerHandler, RecoveredLog
     from kvorum.integrity.scan import Scan
     from kvorum.statemachine.upkeep.transfer import Import

@@ -13,7 +13,7 @@ import random
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client import KvorumClient, KvorumError
-from kvorum_client.database._aio.aio import AsyncDatabase
+from kvorum_client.database.aio import AsyncDatabase
 from kvorum_sim.programs.databases import CODEC, SPACE
 from kvorum_sim.sockets import SERVICE
 from kvorum_sim.timed import KEY, Wait

@@ -33,7 +33,7 @@ from kvorum_client._calls.watch import Watch
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX
 from kvorum_client._connections.tls import connect_tls
 from kvorum_client._connections.tokens import Token
-from kvorum_client._topology.leader import Strategy
+from kvorum_client._monitor.leader import Strategy
 from kvorum_client._transactions.attempts import Attempts
 from kvorum_client._transactions.contention import Contention
 from kvorum_client._transactions.transaction import Transaction
@@ -140,7 +140,7 @@ class KvorumClient(Reads, Inquiries):
             witnesses=witnesses,
             dial_witnesses=dial_witnesses or tls is not None,
         )
-        self._caller = self._new_caller(
+        self.caller = self._new_caller(
             endpoints,
             self._settings,
             connector=connector or (None if tls is None else connect_tls(tls)),
@@ -151,8 +151,8 @@ class KvorumClient(Reads, Inquiries):
             observer=observer,
         )
         self._contention = Contention()
-        self._moments = Moments(self._caller)
-        self._cache = CacheCalls(self._caller, consistency, new_client_id)
+        self._moments = Moments(self.caller)
+        self.cache = CacheCalls(self.caller, consistency, new_client_id)
 
     def _new_caller(self, *arguments: Any, **options: Any) -> DirectCaller:
         return DirectCaller(*arguments, **options)
@@ -174,7 +174,7 @@ class KvorumClient(Reads, Inquiries):
 
         In a forked child this does nothing, because the connections belong to the parent.
         """
-        await self._caller.close()
+        await self.caller.close()
 
     # --- single keys ----------------------------------------------------------------------------------------------
 
@@ -216,7 +216,7 @@ class KvorumClient(Reads, Inquiries):
             await self._commit([operation("SET_KEEP_TTL", key, value, family)], timeout_s, retry_unknown=retry_unknown)
             return
         fields: dict[str, object] = {"key": key, "value": value, "column_family": family, **ends}
-        await self._caller.call("setKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
+        await self.caller.call("setKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
 
     async def delete(
         self, key: Data, *, family: str | None = None, retry_unknown: bool = False, timeout_s: float | None = None
@@ -225,7 +225,7 @@ class KvorumClient(Reads, Inquiries):
         key = as_bytes("key", key)
         check_family(family)
         fields: dict[str, object] = {"key": key, "column_family": family}
-        await self._caller.call("deleteKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
+        await self.caller.call("deleteKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
 
     async def set_versionstamped_key(
         self, key_buffer: Data, value: Data, *, family: str | None = None, timeout_s: float | None = None
@@ -235,7 +235,7 @@ class KvorumClient(Reads, Inquiries):
         value = as_bytes("value", value)
         check_family(family)
         fields: dict[str, object] = {"key_prefix": key_buffer, "value": value, "column_family": family}
-        reply = await self._caller.call("setVersionstampedKey", fields, timeout_s=timeout_s)
+        reply = await self.caller.call("setVersionstampedKey", fields, timeout_s=timeout_s)
         return binary(reply.generated_key)
 
     async def set_versionstamped_value(
@@ -246,7 +246,7 @@ class KvorumClient(Reads, Inquiries):
         value_buffer = as_bytes("value_buffer", value_buffer)
         check_family(family)
         fields: dict[str, object] = {"key": key, "value_prefix": value_buffer, "column_family": family}
-        reply = await self._caller.call("setVersionstampedValue", fields, timeout_s=timeout_s)
+        reply = await self.caller.call("setVersionstampedValue", fields, timeout_s=timeout_s)
         return binary(reply.generated_value)
 
     # --- writes that answer: each is one request, and a repeated one gets the answer of the first --------------------
@@ -346,7 +346,7 @@ class KvorumClient(Reads, Inquiries):
 
     async def _commit(self, operations: list[object], timeout_s: float | None, *, retry_unknown: bool = False) -> Any:
         fields: dict[str, object] = {"read_version": 0, "operations": operations, "read_conflict_keys": []}
-        return await commit(self._caller, fields, timeout_s, retry_unknown=retry_unknown)
+        return await commit(self.caller, fields, timeout_s, retry_unknown=retry_unknown)
 
     # --- changes ----------------------------------------------------------------------------------------------------
 
@@ -386,8 +386,8 @@ class KvorumClient(Reads, Inquiries):
         for each in ranges:
             check_family(each.family)
         check_integer("from_version", from_version)
-        self._caller.check_process()
-        return Watch(self._caller, ranges, from_version)
+        self.caller.check_process()
+        return Watch(self.caller, ranges, from_version)
 
     # --- leases -----------------------------------------------------------------------------------------------------
 
@@ -400,7 +400,7 @@ class KvorumClient(Reads, Inquiries):
             timeout_s: Seconds for this call, overriding the client's timeout.
         """
         fields: dict[str, object] = {"ttl_ms": milliseconds("ttl_s", ttl_s)}
-        reply = await self._caller.call("grantLease", fields, timeout_s=timeout_s)
+        reply = await self.caller.call("grantLease", fields, timeout_s=timeout_s)
         return int(reply.lease_id)
 
     async def renew_lease(self, lease: int, *, timeout_s: float | None = None, attempt_s: float = math.inf) -> float:
@@ -417,7 +417,7 @@ class KvorumClient(Reads, Inquiries):
             LeaseNotFoundError: The lease has ended.
         """
         check_seconds("attempt_s", attempt_s)
-        reply = await self._caller.call("renewLease", {"lease_id": lease}, timeout_s=timeout_s, attempt_s=attempt_s)
+        reply = await self.caller.call("renewLease", {"lease_id": lease}, timeout_s=timeout_s, attempt_s=attempt_s)
         return int(reply.ttl_ms) / 1000
 
     async def revoke_lease(self, lease: int, *, timeout_s: float | None = None) -> None:
@@ -427,7 +427,7 @@ class KvorumClient(Reads, Inquiries):
         Raises:
             LeaseNotFoundError: The lease has already ended.
         """
-        await self._caller.call("revokeLease", {"lease_id": lease}, timeout_s=timeout_s)
+        await self.caller.call("revokeLease", {"lease_id": lease}, timeout_s=timeout_s)
 
     async def list_leases(self, *, timeout_s: float | None = None) -> list[LeaseInfo]:
         """Return all live leases, oldest first. A long list is read in pages, each from its own snapshot."""
@@ -438,7 +438,7 @@ class KvorumClient(Reads, Inquiries):
                 "limit": PAGE_PAIRS,
                 "consistency": self._consistency,
             }
-            reply = await self._caller.call("listLeases", fields, timeout_s=timeout_s)
+            reply = await self.caller.call("listLeases", fields, timeout_s=timeout_s)
             found += [LeaseInfo(each.lease_id, each.ttl_ms / 1000, each.keys) for each in reply.leases]
             if not reply.has_more:
                 return found
@@ -447,16 +447,16 @@ class KvorumClient(Reads, Inquiries):
 
     def transaction(self, *, timeout_s: float | None = None) -> Transaction:
         """Begin a transaction; nothing is sent before its first read or its commit."""
-        return Transaction(self._caller, timeout_s=timeout_s)
+        return Transaction(self.caller, timeout_s=timeout_s)
 
     @property
     def cluster_version(self) -> int | None:
         """The cluster version, which says what calls the nodes offer; None until one has answered."""
-        return self._caller.nodes.cluster_version
+        return self.caller.nodes.cluster_version
 
     def owns(self, transaction: Transaction) -> bool:
         """Return whether this client began the transaction, in this process."""
-        return transaction._caller is self._caller  # noqa: SLF001 - of this package
+        return transaction.caller is self.caller
 
     async def run(
         self,
@@ -488,7 +488,7 @@ class KvorumClient(Reads, Inquiries):
         with self.attempts(attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s) as tries:
             while True:
                 transaction = tries.begin()
-                transaction._runs(body, may_skip_quorum=False)  # noqa: SLF001 - of this package
+                transaction.runs(body, may_skip_quorum=False)
                 try:
                     running: Any = body(transaction)
                     if not inspect.isawaitable(running):
@@ -501,7 +501,7 @@ class KvorumClient(Reads, Inquiries):
                     pass_on(problem)
                     await tries.again(problem)
                 except (Exception, SystemExit) as problem:
-                    if not await tries._goes_on_after(problem):  # noqa: SLF001 - of this package
+                    if not await tries.goes_on_after(problem):
                         raise
                 else:
                     return result
@@ -511,7 +511,7 @@ class KvorumClient(Reads, Inquiries):
     ) -> Attempts:
         """Return the retry loop of `run` as an object, to drive step by step. The arguments are those of `run`."""
         return Attempts(
-            self._caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
+            self.caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
         )
 
 

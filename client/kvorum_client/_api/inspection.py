@@ -24,7 +24,7 @@ class Inspector:
     def __init__(self, client: KvorumClient, family: str | None = None) -> None:
         self.client = client
         self.family = family
-        self._caller = client._caller  # noqa: SLF001 - of this package
+        self._caller = client.caller
 
     async def overview(self, endpoint: str | None = None) -> tuple[NodeStatus, dict[str, Any]]:
         """What a node says of itself, by default the first; before 0.3.0 the second part is empty."""
@@ -49,7 +49,7 @@ class Inspector:
         The condition is that keys have the ``expected`` values, where None is a missing key. If the cluster is not
         known to check conditions, nothing is sent.
         """
-        writes = transaction._operations  # noqa: SLF001 - of this package
+        writes = transaction.operations
         transaction.cancel()
         if not takes_one_request(self._caller):
             return False
@@ -66,7 +66,7 @@ class Inspector:
 
         Nodes check those before the type of a later operation (contract section 3.1), and no node knows this one.
         """
-        operations = [*transaction._operations, operation("", b"k", None, None)]  # noqa: SLF001 - of this package
+        operations = [*transaction.operations, operation("", b"k", None, None)]
         try:
             await self._caller.call(
                 "atomicCommit", {"read_version": 0, "operations": operations, "read_conflict_keys": []}

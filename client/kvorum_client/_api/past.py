@@ -44,7 +44,7 @@ class Past:
     """See the module text."""
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes, family: str | None, version: int) -> None:
-        self._call = client._caller.call  # noqa: SLF001 - of this package
+        self._call = client.caller.call
         self._range = {"begin_key": begin, "end_key": end, "column_family": family}
         self._watched = [(begin, end, family)]
         self._family = family

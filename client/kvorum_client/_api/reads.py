@@ -36,7 +36,7 @@ AGE_MAX_S: Final = 60.0
 class Reads:
     """The read methods of `KvorumClient`."""
 
-    _caller: Caller
+    caller: Caller
     _moments: Moments
     _consistency: str | None
     _max_age_s: float | None
@@ -67,7 +67,7 @@ class Reads:
         if age_s is not None:
             return await self._get_aged(key, family, age_s, timeout_s)
         level = consistency or self._consistency
-        reply = await self._caller.call(
+        reply = await self.caller.call(
             "get",
             {"key": key, "column_family": family, "consistency": level},
             timeout_s=timeout_s,
@@ -97,7 +97,7 @@ class Reads:
     async def get_read_version(self, *, consistency: str | None = None, timeout_s: float | None = None) -> int:
         """Return a version that shows, by default, everything acknowledged before the call."""
         level = consistency or self._consistency
-        reply = await self._caller.read_version(level, timeout_s=timeout_s, prefer_leader=_wants_leader(level))
+        reply = await self.caller.read_version(level, timeout_s=timeout_s, prefer_leader=_wants_leader(level))
         return int(reply.read_version)
 
     async def ping(self, *, timeout_s: float | None = None) -> None:
@@ -207,7 +207,7 @@ class Reads:
         """How these reads are asked, and their common fields. A client with ``max_age_s`` must not go back in time."""
         check_family(family)
         level = consistency or (self._consistency if self._max_age_s is None else "read_index")
-        ask = partial(self._caller.call, timeout_s=timeout_s, prefer_leader=_wants_leader(level))
+        ask = partial(self.caller.call, timeout_s=timeout_s, prefer_leader=_wants_leader(level))
         return ask, {"column_family": family, "consistency": level}
 
     # --- ranges -----------------------------------------------------------------------------------------------------
@@ -298,7 +298,7 @@ class Reads:
         while left is None or left > 0:
             request["limit"] = PAGE_PAIRS if left is None else min(left, PAGE_PAIRS)
             if age_s is None:
-                reply = await self._caller.call("getRange", request, timeout_s=timeout_s, prefer_leader=prefer_leader)
+                reply = await self.caller.call("getRange", request, timeout_s=timeout_s, prefer_leader=prefer_leader)
             else:
                 reply = await self._aged_page(request, age_s, timeout_s)
                 if reply is None:
@@ -316,7 +316,7 @@ class Reads:
         """One page at the version of the first one; None if the family did not exist then."""
         request.pop("consistency", None)
         if "read_version" in request:
-            return await self._caller.call("snapshotGetRange", request, timeout_s=timeout_s)
+            return await self.caller.call("snapshotGetRange", request, timeout_s=timeout_s)
         try:
             return await self._moments.read("snapshotGetRange", request, age_s, timeout_s)
         except InvalidRequestError as problem:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum_client._base.interrupts import SIGNAL_S
 from kvorum_client._base.lookup import in_own_thread
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     import selectors

@@ -12,7 +12,7 @@ import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
-from kvorum_idl._clock import steady
+from kvorum_idl.clock import steady
 
 if TYPE_CHECKING:
     import selectors

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client._base import beside_gevent
 from kvorum_client._base.inline import here
 from kvorum_client._base.interrupts import pass_on, sheltered
-from kvorum_idl._clock import sleep
+from kvorum_idl.clock import sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -28,7 +28,7 @@ from kvorum_client.errors import (
     TransactionTooOldError,
     UnavailableError,
 )
-from kvorum_idl._clock import steady
+from kvorum_idl.clock import steady
 from kvorum_idl.methods import CallKind
 
 

@@ -18,7 +18,7 @@ from kvorum_client._calls.cache_templates import Get, Write, Written
 from kvorum_client._calls.calls import Sent, TrackedWrite
 from kvorum_client._calls.sessions import Sessions
 from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
-from kvorum_idl._cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
+from kvorum_idl.cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Sequence

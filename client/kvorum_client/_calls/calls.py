@@ -26,8 +26,8 @@ from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionL
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.pool import NodePool
 from kvorum_client._connections.wire import Method
-from kvorum_client._topology.leader import LeaderTracker, SeveralClustersError, Strategy
-from kvorum_client._topology.waiting import Waiting
+from kvorum_client._monitor.leader import LeaderTracker, SeveralClustersError, Strategy
+from kvorum_client._monitor.waiting import Waiting
 from kvorum_client.errors import (
     CertificateRefusedError,
     InvalidRequestError,
@@ -39,7 +39,7 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.results import node_status
-from kvorum_idl._clock import steady
+from kvorum_idl.clock import steady
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
@@ -238,7 +238,7 @@ class Caller:
         self._methods["getStatus"][0].request({})  # loads Thrift now, and not on the event loop in the first call
         self._closed = False
         self._forks = _Forks.count
-        self._loop: asyncio.AbstractEventLoop | None = None
+        self.loop: asyncio.AbstractEventLoop | None = None
         """Where the first call was made; connections and tasks belong to it."""
         self.on_new_loop: Callable[[], None] | None = None
         """If this is set, a new loop may follow one that has closed. It is called then."""
@@ -279,7 +279,7 @@ class Caller:
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
         self._throttle = Throttle(self.random, self.nodes.note_busy)
-        self._fence = Fence(self._write_unseen, self.nodes, self._fault, Throttle(self.random, self.nodes.note_busy))
+        self.fence = Fence(self._write_unseen, self.nodes, self._fault, Throttle(self.random, self.nodes.note_busy))
         self._waiting = None if self._on_wait is None else Waiting(self.nodes.look, self._on_wait)
 
     @property
@@ -290,7 +290,7 @@ class Caller:
     @property
     def takes_calls(self) -> bool:
         """False once it is closed, and while calls wait for the start of a watch or for a fence."""
-        return not (self._closed or self._starts.pending or self._fence.abandoned)
+        return not (self._closed or self._starts.pending or self.fence.abandoned)
 
     def seek_leader(self) -> None:
         """From now on, prefer the leader's own address to a node that forwards."""
@@ -308,16 +308,16 @@ class Caller:
         if self._forks != _Forks.count:
             return  # aborting a connection here would take it from the parent's event loop as well
         self._closed = True
-        if self._loop is not None and self._loop.is_closed():
+        if self.loop is not None and self.loop.is_closed():
             close_sockets(self.nodes)
         elif ending := self._abort():
             await asyncio.wait(ending)
 
     def abandon(self) -> None:
         """Close without waiting for it. Any thread may call this, also the garbage collector's."""
-        if self._forks == _Forks.count and self._loop is not None:
+        if self._forks == _Forks.count and self.loop is not None:
             with contextlib.suppress(RuntimeError):  # the loop is closed
-                self._loop.call_soon_threadsafe(self._abort)
+                self.loop.call_soon_threadsafe(self._abort)
 
     def _abort(self) -> list[asyncio.Future[Any]]:
         """End all tasks and connections; gives what is done when they are gone."""
@@ -325,7 +325,7 @@ class Caller:
         self._throttle.end()
         starts = [start for start in self._starts.pending if start.cancel()]
         waiting = () if self._waiting is None else self._waiting.abort()
-        ending = [*starts, *waiting, *self._fence.abort(), *self.nodes.abort()]
+        ending = [*starts, *waiting, *self.fence.abort(), *self.nodes.abort()]
         self._forget_loop_end()
         return ending
 
@@ -340,7 +340,7 @@ class Caller:
         if self._forks != _Forks.count:
             self.check_process()
         deadline = Deadline(seconds)
-        if self._loop is not deadline.loop:
+        if self.loop is not deadline.loop:
             self.bind(deadline.loop)
         return deadline
 
@@ -349,24 +349,24 @@ class Caller:
 
     def bind(self, loop: asyncio.AbstractEventLoop) -> None:
         """Work on this loop from now on, or raise RuntimeError."""
-        if self._loop is loop:
+        if self.loop is loop:
             return
         self.check_process()
-        if self._loop is not None:
+        if self.loop is not None:
             if self.on_new_loop is None:
                 text = "this client was used on another event loop before: make a client inside each asyncio.run"
                 raise RuntimeError(text)
-            if not self._loop.is_closed():
+            if not self.loop.is_closed():
                 text = "this database was used on another event loop, which is still open: connect once for each loop"
                 raise RuntimeError(text)
             close_sockets(self.nodes)
-            abandoned = self._fence.abandoned | dict.fromkeys(self._fence.writers.values())
+            abandoned = self.fence.abandoned | dict.fromkeys(self.fence.writers.values())
             self._open()
-            self._fence.abandoned = abandoned
+            self.fence.abandoned = abandoned
             if self.sessions is not None:
                 self.sessions.begin_anew()
             self.on_new_loop()
-        self._loop = steady(loop)
+        self.loop = steady(loop)
         if self._closed:
             self._abort()
         elif self.on_new_loop is not None and here.host is None:
@@ -488,7 +488,7 @@ class Caller:
         ``seen`` is what the observer calls it.
         """
         method, kind = self._methods[name]
-        fence = self._fence
+        fence = self.fence
         if fence.may_miss_a_cancel():
             await asyncio.sleep(0)
         if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
@@ -676,7 +676,7 @@ class Caller:
         """Replies come in order, so a read that need not wait for the fence must not share its connection."""
         if kind is CallKind.RENEWAL:
             return pool.acquire_reserved(deadline)
-        passes_fence = bool(self._fence.abandoned) and kind is not CallKind.WRITE
+        passes_fence = bool(self.fence.abandoned) and kind is not CallKind.WRITE
         return pool.acquire(deadline, idle=passes_fence or kind is CallKind.LOCAL)
 
     async def _finish(self, sent: Sent, method: Method, kind: CallKind, deadline: Deadline) -> Any:

@@ -21,7 +21,7 @@ from kvorum_client._calls.witnesses import Witnesses
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
 from kvorum_client.errors import OutcomeUnknownError, OverloadedError
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -85,7 +85,7 @@ class DirectCaller(Caller):
         if self.holds_up_node is not None and self.holds_up_node():
             raise self._refusal(host, name, fields, options)
         if host.spare is not None:
-            return host.spare.call(self._call_on_spare(name, fields, options))
+            return host.spare.call(self.call_on_spare(name, fields, options))
         now = monotonic()
         pool = self._pool_here(name, options, now)
         if pool is None or (line := pool.lines.take()) is None:
@@ -100,7 +100,7 @@ class DirectCaller(Caller):
             timeout_s = self.settings.timeout_s
         if type(timeout_s) not in {int, float} or timeout_s < PATIENCE_S or kind in _ON_LOOP:
             return None
-        if self._starts.pending or self._fence.abandoned or self._throttle.refusal:
+        if self._starts.pending or self.fence.abandoned or self._throttle.refusal:
             return None
         at_leader = kind in _AT_LEADER or (self._reads_at_leader and options.get("prefer_leader", True))
         return self.nodes.ready(now, prefer_leader=at_leader)
@@ -136,7 +136,7 @@ class DirectCaller(Caller):
 
     def _give_up(self, held: list[Line], identity: tuple[Lane, int] | None, problem: BaseException) -> None:
         if identity is not None:
-            self._fence.note(identity[0].client_id, identity[1], problem)
+            self.fence.note(identity[0].client_id, identity[1], problem)
         for line in held:
             line.drop()
 
@@ -269,9 +269,9 @@ class DirectCaller(Caller):
         asyncio.run_coroutine_threadsafe(super().call(name, fields, **options), host.loop)
         return OutcomeUnknownError(f"{text}; the write goes on in the background")
 
-    async def _call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
+    async def call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
         spare = self._spare = self._spare or self._make_spare()
-        spare._fence.abandoned = self._fence.abandoned  # noqa: SLF001 - both make the calls of one client
+        spare.fence.abandoned = self.fence.abandoned
         if self._closed:
             await spare.close()
         else:

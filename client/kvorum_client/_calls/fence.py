@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum_client._calls.throttle import Throttle
-    from kvorum_client._topology.leader import LeaderTracker
+    from kvorum_client._monitor.leader import LeaderTracker
 
 Identity: TypeAlias = tuple[bytes, int]
 """The client id and the request id of a write."""

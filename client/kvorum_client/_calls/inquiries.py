@@ -20,29 +20,29 @@ T = TypeVar("T")
 class Inquiries:
     """The methods of `KvorumClient` that ask single nodes for their status."""
 
-    _caller: Caller
+    caller: Caller
 
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The endpoints this client was given."""
-        return self._caller.nodes.configured
+        return self.caller.nodes.configured
 
     async def status(self, endpoint: str | None = None) -> NodeStatus:
         """Return the status of the node at ``endpoint``; by default of the first node that answers."""
         if endpoint is not None:
-            return await self._caller.status(endpoint)
-        return await self._first(self._caller.status)
+            return await self.caller.status(endpoint)
+        return await self._first(self.caller.status)
 
     async def status_all(self) -> dict[str, NodeStatus | KvorumError]:
         """Return the status of each configured endpoint, or its error if it is unreachable. Asks all concurrently."""
-        self._caller.check_process()
+        self.caller.check_process()
         endpoints = self.endpoints
         answers = await asyncio.gather(*(self._status_or_error(endpoint) for endpoint in endpoints))
         return dict(zip(endpoints, answers, strict=True))
 
     async def _status_or_error(self, endpoint: str) -> NodeStatus | KvorumError:
         try:
-            return await self._caller.status(endpoint)
+            return await self.caller.status(endpoint)
         except KvorumError as problem:
             return problem
 
@@ -53,7 +53,7 @@ class Inquiries:
         return await self._health(endpoint)
 
     async def _health(self, endpoint: str) -> ClusterHealth:
-        reply = await self._caller.call_node(endpoint, "getClusterHealth", {}, self._caller.settings.status_timeout_s)
+        reply = await self.caller.call_node(endpoint, "getClusterHealth", {}, self.caller.settings.status_timeout_s)
         health = reply.cluster_health
         return ClusterHealth(
             nodes=tuple(_node_health(node) for node in health.nodes),
@@ -66,8 +66,8 @@ class Inquiries:
 
     async def _first(self, ask: Callable[[str], Awaitable[T]]) -> T:
         problem: KvorumError | None = None
-        leader = self._caller.nodes.leader
-        for endpoint in sorted(self._caller.nodes.pools, key=lambda known: known != leader):
+        leader = self.caller.nodes.leader
+        for endpoint in sorted(self.caller.nodes.pools, key=lambda known: known != leader):
             try:
                 return await ask(endpoint)
             except KvorumError as failure:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
 
-    from kvorum_client._topology.leader import LeaderTracker
+    from kvorum_client._monitor.leader import LeaderTracker
 
 _NAME: Final = "kvorum client hangs up"
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.tokens import Token
-    from kvorum_client._topology.leader import LeaderTracker
+    from kvorum_client._monitor.leader import LeaderTracker
     from kvorum_client.errors import KvorumError
 
 CODES: Final = frozenset({"UNAUTHENTICATED", "PERMISSION_DENIED"})

@@ -35,7 +35,7 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.results import WatchEvent
-from kvorum_idl._clock import steady
+from kvorum_idl.clock import steady
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -93,13 +93,13 @@ class Watch:
 
     def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
         self._caller = caller
-        self._calls = WatchCalls(caller, ranges, from_version)
-        self._ahead = ReadAhead(caller, self._calls)
+        self.calls = WatchCalls(caller, ranges, from_version)
+        self.ahead = ReadAhead(caller, self.calls)
 
     @property
     def endpoint(self) -> str:
         """The node that was asked last."""
-        return self._calls.endpoint
+        return self.calls.endpoint
 
     @property
     def version(self) -> int | None:
@@ -110,19 +110,19 @@ class Watch:
 
         Without ``from_version``, it is None until the watch has started.
         """
-        version = self._ahead.backlog.position[0]
-        self._remember(version)
+        version = self.ahead.backlog.position[0]
+        self.remember(version)
         return version
 
-    def _remember(self, version: int | None) -> None:
+    def remember(self, version: int | None) -> None:
         """The program is told a version, at which another watch may resume."""
-        if version is not None and self._calls.history:
-            self._caller.points.remember(version, self._calls.history)
+        if version is not None and self.calls.history:
+            self._caller.points.remember(version, self.calls.history)
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
-        await self._ahead.begin()
-        self._calls.begun |= self._caller.nodes.heard_at > -math.inf
+        await self.ahead.begin()
+        self.calls.begun |= self._caller.nodes.heard_at > -math.inf
         return self
 
     async def __aexit__(
@@ -132,18 +132,18 @@ class Watch:
 
     def close(self) -> None:
         """Stop watching; an iteration ends."""
-        self._ahead.close()
+        self.ahead.close()
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> WatchEvent:
         """Give the next event, whenever it comes."""
-        if not self._ahead.backlog.entries and not await self._ahead.fill(None):
-            await self._ahead.begin()  # a watch that was closed at once has a version too
+        if not self.ahead.backlog.entries and not await self.ahead.fill(None):
+            await self.ahead.begin()  # a watch that was closed at once has a version too
             raise StopAsyncIteration
-        _, _, event = self._ahead.backlog.entries.pop()
-        self._caller.points.remember(event.version, self._calls.history)
+        _, _, event = self.ahead.backlog.entries.pop()
+        self._caller.points.remember(event.version, self.calls.history)
         is_clear = event.type == "clear"
         return WatchEvent(
             event.version,
@@ -167,18 +167,29 @@ class Watch:
 
         After `HistoryGoneError`, read the data again. The next poll may begin at the version of that read.
         """
-        self._ahead.give_way()
-        return await self._calls.poll(ranges, from_version, wait_s)
+        self.ahead.give_way()
+        return await self.calls.poll(ranges, from_version, wait_s)
 
     def hang_up(self) -> None:
         """Abandon the request in flight. The watch stays usable, and sends a new request when it is next read."""
-        self._ahead.hang_up()
+        self.ahead.hang_up()
 
     def __del__(self) -> None:
         """End the calls of a watch that the program has dropped."""
-        if hasattr(self, "_ahead") and not self._calls.closed:
+        if hasattr(self, "ahead") and not self.calls.closed:
             with suppress(RuntimeError):  # the loop is closed
-                self._calls.loop.call_soon_threadsafe(self._ahead.close)
+                self.calls.loop.call_soon_threadsafe(self.ahead.close)
+
+
+def on_demand(watch: Watch) -> Watch:
+    """Have a new watch send calls only when it is read or polled. Such a watch does not keep its place."""
+    watch.ahead.give_way()
+    return watch
+
+
+def new_after(problem: Exception) -> int | None:
+    """After a watch's error: a version after which all changes are new to that watch, if the node has named one."""
+    return problem._new_after if isinstance(problem, HistoryGoneError) else None  # noqa: SLF001 - not for programs
 
 
 class WatchCalls:

@@ -15,14 +15,14 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.calls import Sent
 from kvorum_client._calls.prepared import BOOL, CALL, END, REPLY, STRING, STRUCT, field, message, u32
 from kvorum_client._connections.wire import Method
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     import selectors
 
     from kvorum_client._connections.line import Line
     from kvorum_client._connections.pool import NodePool
-    from kvorum_client._topology.leader import LeaderTracker
+    from kvorum_client._monitor.leader import LeaderTracker
 
 ROUNDS_BEFORE_DIAL: Final = 32
 """A program looks for witnesses after it has waited for so many rounds. Fewer would not pay for a connection."""

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from kvorum_client._base.retry import Deadline
     from kvorum_client._connections.connection import Connection
-    from kvorum_client._core.address import Address
+    from kvorum_client._nodes.address import Address
     from kvorum_client.results import NodeStatus
 
 FIRST_ADDRESS: Final = ContextVar("first_address", default=0)

@@ -20,7 +20,7 @@ from kvorum_client._base import times
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._connections.wire import MessageScanner
 from kvorum_client.errors import KvorumError
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     import selectors

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from kvorum_client._connections.dialling import Monitor
     from kvorum_client._connections.tokens import Token
-    from kvorum_client._core.address import Address
+    from kvorum_client._nodes.address import Address
 
 _BETWEEN_ENDPOINTS: Final = re.compile(r"[\s,;]")
 

@@ -12,8 +12,8 @@ import kvorum_idl
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError, NotOfferedError, ProtocolViolationError
 from kvorum_client.results import KeyValue
-from kvorum_idl._strings import StringStructs
 from kvorum_idl.readers import reader
+from kvorum_idl.strings import StringStructs
 
 _ENCODER_BYTES: Final = 4096
 _ENCODER_BYTES_KEPT: Final = 1024 * 1024

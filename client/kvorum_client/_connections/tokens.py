@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.errors import PermissionDeniedError
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     import asyncio

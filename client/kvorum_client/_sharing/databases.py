@@ -6,8 +6,8 @@ import logging
 from typing import Final
 
 from kvorum_client._sharing import relative_paths
-from kvorum_client._toolkit import Resolved, isolation
-from kvorum_client.database import Database, connect
+from kvorum_client.database import Database, connect, isolation
+from kvorum_client.database.opening.url import Resolved
 from kvorum_client.toolkit import values_of
 
 _log: Final = logging.getLogger("kvorum")

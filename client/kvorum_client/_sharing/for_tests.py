@@ -6,8 +6,8 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from kvorum_client._sharing.databases import stand_ins
-from kvorum_client._toolkit import Resolved, cache_calls, isolation
-from kvorum_client.database import connect
+from kvorum_client.database import connect, isolation
+from kvorum_client.database.opening.url import Resolved
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
@@ -20,7 +20,7 @@ def in_memory() -> Iterator[None]:
     if isolation.is_on:  # databases and mirrors that modules hold stay open
         with connect(isolation.whole) as whole:
             whole.clear()
-            Bridge(whole).run(cache_calls(whole.db.client).write({"cache": b"", "type": "CLEAR", "keys": []}))
+            Bridge(whole).run(whole.db.client.cache.write({"cache": b"", "type": "CLEAR", "keys": []}))
             Bridge(whole).call(isolation.refresh_mirrors())
     with contextlib.nullcontext() if isolation.is_on else _exchanged():
         yield

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from kvorum_client._toolkit import Address, Resolved, parse_again
+from kvorum_client.database.opening.url import Address, Resolved, parse_again
 
 _log: Final = logging.getLogger("kvorum")
 _meanings: Final[dict[str, Resolved]] = {}

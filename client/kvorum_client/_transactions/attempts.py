@@ -87,7 +87,7 @@ class Attempts:
             raise problem
         await on_loop(self._contender.pause(transaction.collides_on, problem._contenders))  # noqa: SLF001 - of this package
 
-    async def _goes_on_after(self, problem: BaseException) -> bool:
+    async def goes_on_after(self, problem: BaseException) -> bool:
         """
         Do `again` for an error that is not kvorum's own; False if the caller is to raise it.
 
@@ -110,7 +110,7 @@ class Attempts:
     async def _is_void(self, problem: BaseException) -> bool:
         """Whether the attempt has raised this after outdated reads. Then another begins, however late it is."""
         assert self._transaction is not None, "an attempt was begun"
-        if is_interrupt(problem) or not await self._transaction._was_outdated(problem):  # noqa: SLF001 - of this package
+        if is_interrupt(problem) or not await self._transaction.was_outdated(problem):
             return False
         self._contender.conflicts += 1
         return True
@@ -119,7 +119,7 @@ class Attempts:
         """End the loop, whatever its outcome, so that transactions waiting for the same keys can proceed."""
         self._contender.leave()
         if self._transaction is not None:
-            self._transaction._note_outcome()  # noqa: SLF001 - of this package
+            self._transaction.note_outcome()
 
     def __enter__(self) -> Self:
         return self

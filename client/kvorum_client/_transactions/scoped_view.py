@@ -13,15 +13,15 @@ if TYPE_CHECKING:
 class ScopedView(Transaction):
     """It shares all attributes but the scope with its transaction, and equals it."""
 
-    __slots__ = ("_given", "_whole")
+    __slots__ = ("given", "whole")
 
     def __init__(self, transaction: Transaction, scope: Scope | None) -> None:
         self.__dict__ = transaction.__dict__
-        self._given = scope
-        self._whole: Transaction = transaction._whole if isinstance(transaction, ScopedView) else transaction  # noqa: SLF001 - another view
+        self.given = scope
+        self.whole: Transaction = transaction.whole if isinstance(transaction, ScopedView) else transaction
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Transaction) and other.__dict__ is self.__dict__
 
     def __hash__(self) -> int:
-        return hash(self._whole)
+        return hash(self.whole)

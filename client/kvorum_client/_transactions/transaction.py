@@ -109,17 +109,17 @@ class Transaction:
     A write call that raises, for example because its key is a number, is left out. The other writes remain.
     """
 
-    _given: Scope | None = None
+    given: Scope | None = None
     """The scope whose view of the transaction this is; see `ScopedView`."""
 
     def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
-        self._caller = caller
+        self.caller = caller
         self._timeout_s = timeout_s
-        self._scopes = Scopes()
+        self.scopes = Scopes()
         self._conflicts = ConflictSet()
-        self._operations = self._scopes.log.operations
+        self.operations = self.scopes.log.operations
         self._read_version: int | None = None
-        self._history: str | None = None
+        self.history: str | None = None
         """A point of the history of that version, once the program has asked for the version."""
         self._skips_quorum = False
         """Whether the first read may ask the leader alone."""
@@ -182,36 +182,38 @@ class Transaction:
     @property
     def cluster_version(self) -> int | None:
         """The cluster version, which says what calls the nodes offer; None until a node has answered."""
-        return self._caller.nodes.cluster_version
+        return self.caller.nodes.cluster_version
 
     @property
     def has_writes(self) -> bool:
         """Whether the transaction has any writes to commit."""
-        return bool(self._scopes.log_of(self._given).operations)
+        return bool(self.scopes.log_of(self.given).operations)
 
     @property
-    def _overlay(self) -> Overlay:
-        return self._scopes.overlay(self._given)
+    def overlay(self) -> Overlay:
+        """The writes that the reads of the present scope see."""
+        return self.scopes.overlay(self.given)
 
     # --- joined functions ---------------------------------------------------------------------------------------------
 
-    def _turn(self, patience_s: float | None = None) -> Turn:
+    def turn(self, patience_s: float | None = None) -> Turn:
         """Make a block one step of this transaction. By default it waits for its turn as long as `Attempts` retries."""
         if patience_s is None:
-            patience_s = max(self._timeout_s or 0, RUN_BUDGETS * self._caller.settings.timeout_s)
-        return Turn(self._scopes, self._given, patience_s, lambda: bool(self._asking))
+            patience_s = max(self._timeout_s or 0, RUN_BUDGETS * self.caller.settings.timeout_s)
+        return Turn(self.scopes, self.given, patience_s, lambda: bool(self._asking))
 
     @property
-    def _has_open_steps(self) -> bool:
-        return len(self._scopes.stack) > 1 and not self.closed
+    def has_open_steps(self) -> bool:
+        """Whether a joined function is still running."""
+        return len(self.scopes.stack) > 1 and not self.closed
 
-    async def _await_steps(self) -> None:
+    async def await_steps(self) -> None:
         """Wait for the joined functions that other tasks are still running: a commit takes no half of one."""
-        while self._has_open_steps:
-            if self._scopes.depth(self._given):
+        while self.has_open_steps:
+            if self.scopes.depth(self.given):
                 text = "a joined function cannot commit: the transaction commits when the outermost function returns"
                 raise InvalidRequestError(text)
-            with self._turn(self._timeout_s or self._caller.settings.timeout_s) as turn:
+            with self.turn(self._timeout_s or self.caller.settings.timeout_s) as turn:
                 await on_loop(turn.wait())
 
     # --- reads --------------------------------------------------------------------------------------------------------
@@ -219,11 +221,11 @@ class Transaction:
     async def get_read_version(self) -> int:
         """Return the version all reads of this transaction show; fixed by the first call or the first read."""
         self._must_be_open()
-        await self._before_unchecked_read()
+        await self.before_unchecked_read()
         version = await self._fix_read_version()
-        if self._history is None:  # a watch may begin there
-            self._history = self._caller.nodes.history
-            self._caller.points.remember(version, self._history)
+        if self.history is None:  # a watch may begin there
+            self.history = self.caller.nodes.history
+            self.caller.points.remember(version, self.history)
         return version
 
     def set_read_version(self, version: int) -> None:
@@ -239,15 +241,15 @@ class Transaction:
             # Two reads may start at once; the first answer counts for both.
             # Safety: the node's own level may be `local`, and no commit checks a transaction that only reads.
             reply = await self._ask("getReadVersion", {"consistency": "read_index", "with_history": True})
-            self._caller.nodes.note_history(reply.history)
+            self.caller.nodes.note_history(reply.history)
             if self._read_version is None:
                 self._read_version = int(reply.read_version)
-                self._caller.news += 1
+                self.caller.news += 1
         return self._read_version
 
-    async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+    async def send_read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
-        if self._read_version is None and takes_one_request(self._caller):
+        if self._read_version is None and takes_one_request(self.caller):
             skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
             level = "leader" if skips else "read_index"
             reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": level}, family)
@@ -271,7 +273,7 @@ class Transaction:
         try:
             while True:
                 try:
-                    return await self._caller.call(method, fields, timeout_s=self._timeout_s)
+                    return await self.caller.call(method, fields, timeout_s=self._timeout_s)
                 except KvorumError as problem:
                     if self.on_failure is None or not await self.on_failure(problem):
                         raise
@@ -289,7 +291,7 @@ class Transaction:
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Return the value of a key, or None. The key joins the read conflict set, unless this transaction wrote it."""
-        return await self._get(key, family, conflict=True)
+        return await self.read_key(key, family, conflict=True)
 
     async def get_range(
         self,
@@ -306,19 +308,18 @@ class Transaction:
         The range joins the read conflict set; if ``limit`` was reached, only up to the last pair returned. ``end=None``
         stands for the byte ``ff``.
         """
-        return await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True)
+        return await self.read_range(begin, end, limit, family, reverse=reverse, conflict=True)
 
     async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
         """Return the value or None for each key, as `get` does. Takes one request per 1,000 keys."""
-        check_family(family)
-        return await self._get_many(as_keys(keys), family, keys_only=False)
+        return await self.read_keys(keys, family, keys_only=False)
 
     async def exists(self, key: Data, *, family: str | None = None) -> bool:
         """Return whether a key exists, without fetching its value. The key joins the read conflict set."""
         key = as_bytes("key", key)
         check_family(family)
-        keys_only = not self._overlay.needs_values(family_name(family), key, key + b"\x00")
-        return await self._get_many([key], family, keys_only=keys_only) != [None]
+        keys_only = not self.overlay.needs_values(family_name(family), key, key + b"\x00")
+        return await self.read_keys([key], family, keys_only=keys_only) != [None]
 
     async def get_keys(
         self,
@@ -330,7 +331,7 @@ class Transaction:
         family: str | None = None,
     ) -> list[bytes]:
         """Return the keys with begin <= key < end, as `get_range` does, without fetching their values."""
-        pairs = await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True, keys_only=True)
+        pairs = await self.read_range(begin, end, limit, family, reverse=reverse, conflict=True, keys_only=True)
         return [pair.key for pair in pairs]
 
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
@@ -342,12 +343,15 @@ class Transaction:
         self._must_be_open()
         return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
 
-    async def _get_many(
-        self, keys: list[bytes], family: str | None, *, keys_only: bool, conflict: bool = True
+    async def read_keys(
+        self, given: Iterable[Data], family: str | None, *, keys_only: bool, conflict: bool = True
     ) -> list[bytes | None]:
+        """Do the work of `get_many`; with ``conflict``, the keys count as read."""
+        check_family(family)
+        keys = as_keys(given)
         self._must_be_open()
         name = family_name(family)
-        overlay = self._overlay
+        overlay = self.overlay
         own = {key: overlay.lookup(name, key) for key in keys}
         values = {key: value for key, (decided, value) in own.items() if decided}
         pending = {key: overlay.pending(name, key) for key in own if key not in values}
@@ -355,7 +359,7 @@ class Transaction:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._begin_read((name, key, key + b"\x00"))
             fields = {"column_family": family, "keys_only": keys_only}
-            for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
+            for key, found in zip(asked, await look_up(self.send_read, asked, fields), strict=True):
                 if conflict:
                     self._conflicts.add_key(name, key)
                 values[key] = pending[key].over((found.value or b"") if found.found else None)
@@ -366,30 +370,31 @@ class Transaction:
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        await self._before_unchecked_read()
+        await self.before_unchecked_read()
         return await self._stored(key, family)
 
     async def _stored(self, key: bytes, family: str | None) -> bytes | None:
-        reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
+        reply = await self.send_read("snapshotGet", {"key": key, "column_family": family}, family)
         return reply.value if reply is not None and reply.found else None
 
     def size(self) -> tuple[int, int]:
         """Return the number of writes so far, and the total bytes of their keys and values."""
-        operations = self._scopes.log_of(self._given).operations
+        operations = self.scopes.log_of(self.given).operations
         return len(operations), sum(len(each.key) + len(each.value or b"") for each in operations)
 
     def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
         """Return whether this transaction's writes alone determine a key's value, and if so, that value."""
         key = as_bytes("key", key)
         check_family(family)
-        return self._overlay.lookup(family_name(family), key)
+        return self.overlay.lookup(family_name(family), key)
 
-    async def _get(self, key: Data, family: str | None, *, conflict: bool) -> bytes | None:
+    async def read_key(self, key: Data, family: str | None, *, conflict: bool) -> bytes | None:
+        """Do the work of `get`; with ``conflict``, the key counts as read."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
         name = family_name(family)
-        overlay = self._overlay
+        overlay = self.overlay
         decided, value = overlay.lookup(name, key)
         if decided:
             return value
@@ -401,7 +406,7 @@ class Transaction:
             self._conflicts.add_key(name, key)
         return pending.over(found)
 
-    async def _get_range(
+    async def read_range(
         self,
         begin: Data,
         end: Data | None,
@@ -412,12 +417,13 @@ class Transaction:
         conflict: bool,
         keys_only: bool = False,
     ) -> list[KeyValue]:
+        """Do the work of `get_range`; with ``conflict``, the range counts as read."""
         self._must_be_open()
         begin, end = as_range(begin, end, limit)
         check_family(family)
         name = family_name(family)
         stop = DEFAULT_END if end is None else end
-        overlay = self._overlay
+        overlay = self.overlay
         read = RangeRead(
             overlay.between(name, begin, stop),
             begin,
@@ -438,7 +444,7 @@ class Transaction:
                 "reverse": reverse or None,
                 "column_family": family,
             }
-            reply = await self._read("getKeys" if keys_only else "snapshotGetRange", fields, family)
+            reply = await self.send_read("getKeys" if keys_only else "snapshotGetRange", fields, family)
             if reply is None:
                 read.feed((), None)
                 continue
@@ -458,7 +464,7 @@ class Transaction:
     @property
     def collides_on(self) -> Read | None:
         """The first read that the transaction also writes to, as (family, begin, end): a likely point of contention."""
-        written = [(family_name(each.column_family), each.key) for each in self._operations]
+        written = [(family_name(each.column_family), each.key) for each in self.operations]
         for family, begin, end in self._first_reads:
             if any(family == at and begin <= key < end for at, key in written):
                 return family, begin, end
@@ -482,19 +488,19 @@ class Transaction:
         value = as_bytes("value", value)
         check_family(family)
         ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
-        self._scopes.write(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends), self._given)
+        self.scopes.write(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends), self.given)
 
-    def _set_plain(self, key: bytes, value: bytes) -> None:
+    def set_plain(self, key: bytes, value: bytes) -> None:
         """Do `set` without options, for a key and a value that need no check."""
         self._must_be_open()
-        self._scopes.write(struct_type("Operation")("set", key, value), self._given)
+        self.scopes.write(struct_type("Operation")("set", key, value), self.given)
 
     def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
         """Make a key expire ``ttl_s`` seconds after the commit, or never if that is None. Ignores a missing key."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        self._scopes.write(operation("EXPIRE", key, None, family, **binding(None, ttl_s)), self._given)
+        self.scopes.write(operation("EXPIRE", key, None, family, **binding(None, ttl_s)), self.given)
 
     def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
         """
@@ -514,7 +520,7 @@ class Transaction:
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        self._scopes.write(operation("delete", key, None, family), self._given)
+        self.scopes.write(operation("delete", key, None, family), self.given)
 
     def clear_range(self, begin: Data, end: Data | None, *, family: str | None = None) -> None:
         """
@@ -527,7 +533,7 @@ class Transaction:
         check_family(family)
         if end is not None and begin >= end:
             return
-        self._scopes.write(operation("CLEAR_RANGE", begin, end or b"", family), self._given)
+        self.scopes.write(operation("CLEAR_RANGE", begin, end or b"", family), self.given)
 
     def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
         """
@@ -580,7 +586,7 @@ class Transaction:
         key = as_bytes("key", key)
         operand = as_bytes("operand", operand)
         check_family(family)
-        self._scopes.write(operation(kind, key, operand, family, **ends), self._given)
+        self.scopes.write(operation(kind, key, operand, family, **ends), self.given)
 
     def set_versionstamped_key(
         self,
@@ -598,7 +604,7 @@ class Transaction:
         check_family(family)
         must_be_stampable(key_buffer)
         ends = binding(lease, ttl_s)
-        self._scopes.write(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends), self._given)
+        self.scopes.write(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends), self.given)
 
     def set_versionstamped_value(self, key: Data, value_buffer: Data, *, family: str | None = None) -> None:
         """Write a value whose last 10 bytes become the versionstamp; see `generated_values` after the commit."""
@@ -607,7 +613,7 @@ class Transaction:
         value_buffer = as_bytes("value_buffer", value_buffer)
         check_family(family)
         must_be_stampable(value_buffer)
-        self._scopes.write(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family), self._given)
+        self.scopes.write(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family), self.given)
 
     def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
         """Add a key to the read conflict set, as if the transaction had read it."""
@@ -645,7 +651,7 @@ class Transaction:
     async def check_required(self) -> None:
         """Check the keys of `require` now. A missing key raises its error and prevents the commit, even if caught."""
         for place, problem in [*self._required.items()]:
-            await self._before_unchecked_read()
+            await self.before_unchecked_read()
             found = await self._stored(*place)
             self._required.pop(place, None)
             if found is None:
@@ -660,13 +666,13 @@ class Transaction:
 
     # --- reads without a quorum ---------------------------------------------------------------------------------------
 
-    def _runs(self, function: object, *, may_skip_quorum: bool) -> None:
+    def runs(self, function: object, *, may_skip_quorum: bool) -> None:
         """Say whose attempt this is. Whoever allows the skip asks `Attempts._is_void` about all that it raises."""
         assert self._contender is not None, "it is one of `Attempts`"
         is_doubted = self._contender.runs(function).doubt or self._contender.conflicts
-        self._skips_quorum = may_skip_quorum and not is_doubted and len(self._caller.nodes.topology.members) > 1
+        self._skips_quorum = may_skip_quorum and not is_doubted and len(self.caller.nodes.topology.members) > 1
 
-    def _note_outcome(self) -> None:
+    def note_outcome(self) -> None:
         """Remember how the function's last attempt has ended."""
         if self._contender is not None and self._read_version is not None:
             has_committed = self.committed_version is not None
@@ -676,7 +682,8 @@ class Transaction:
             if has_committed:
                 self._contender.won(self._first_reads)
 
-    async def _before_unchecked_read(self) -> None:
+    async def before_unchecked_read(self) -> None:
+        """Have a quorum confirm the version: the commit will not check the read that follows."""
         self._skips_quorum, self._has_unchecked_reads = False, True
         await self._confirm()
 
@@ -700,7 +707,7 @@ class Transaction:
             self._is_outdated, self._failure = True, self._failure or problem
             raise problem
         self._read_version, self._is_unconfirmed = version, False
-        self._caller.news += 1
+        self.caller.news += 1
 
     async def _is_unchanged_until(self, version: int) -> bool:
         spans = self._spans()
@@ -709,7 +716,7 @@ class Transaction:
             return False
         return reply is not None and not reply.events and reply.resume_version >= version
 
-    async def _was_outdated(self, problem: BaseException) -> bool:
+    async def was_outdated(self, problem: BaseException) -> bool:
         """After an error: whether it may be due to reads that were outdated, and nothing was written."""
         failure = self._failure
         if self.committed_version is not None or (failure is not None and not failure.outcome_known):
@@ -737,8 +744,8 @@ class Transaction:
             KvorumError: An earlier read failed with this error; nothing was written.
             TransactionClosedError: The transaction was already committed or cancelled; this call changed nothing.
         """
-        if self._has_open_steps:
-            await self._await_steps()
+        if self.has_open_steps:
+            await self.await_steps()
         self._must_be_open()
         self.closed = True
         try:
@@ -760,14 +767,14 @@ class Transaction:
             await self._all_read
         if self._failure is not None:
             raise self._failure
-        if self._seen is not None and self._read_version is None and self._operations:
+        if self._seen is not None and self._read_version is None and self.operations:
             key, version = self._seen
             if self._conflicts.normalised() == ([key], []):
                 with contextlib.suppress(ConflictError, TransactionTooOldError):  # the read says what became of it
                     return await self._send(version)
         if self._required:
             await self.check_required()
-        if not self._operations:
+        if not self.operations:
             return self._read_version or 0
         if self._unmet is not None:
             raise self._unmet
@@ -778,7 +785,7 @@ class Transaction:
         keys, ranges = self._conflicts.normalised()
         fields: dict[str, object] = {
             "read_version": version,
-            "operations": quieted(self._operations) if self._increments > INCREMENTS_MAX else self._operations,
+            "operations": quieted(self.operations) if self._increments > INCREMENTS_MAX else self.operations,
             "read_conflict_keys": keys,
             "read_conflict_ranges": [
                 new_struct("ConflictRange", begin_key=begin, end_key=end, column_family=family)
@@ -796,13 +803,13 @@ class Transaction:
     async def _deliver(self, fields: dict[str, object]) -> Any:
         while True:
             try:
-                return await commit(self._caller, fields, self._timeout_s)
+                return await commit(self.caller, fields, self._timeout_s)
             except KvorumError as problem:
                 if isinstance(problem, NotACounterError):
                     problem.args = (f"{problem}{_IF_JSON}",)
                 if isinstance(problem, _CounterError):
                     with contextlib.suppress(KvorumError):  # the error counts more than its key
-                        problem.key = await first_failing(self._ask, self._operations)
+                        problem.key = await first_failing(self._ask, self.operations)
                 if self.on_failure is None or not await self.on_failure(problem):
                     raise
 
@@ -838,7 +845,7 @@ class Transaction:
         """A watch's reply with the first commit to them since the read version; None if there is no reply soon."""
         fields = watch_request([(begin, end, family) for family, begin, end in spans], self._read_version, 0, limit=1)
         try:
-            return await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
+            return await self.caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
         except KvorumError as problem:
             pass_on(problem)
             return None
@@ -850,7 +857,7 @@ class Transaction:
             self._failure = None
 
     def _must_be_open(self) -> None:
-        self._caller.check_process()
+        self.caller.check_process()
         if self.closed:
             text = "the transaction is over; begin another one"
             raise TransactionClosedError(text)
@@ -864,14 +871,14 @@ class SnapshotReads:
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Return the value of a key, or None, without adding the key to the read conflict set."""
-        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
-        return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
+        await self._transaction.before_unchecked_read()
+        return await self._transaction.read_key(key, family, conflict=False)
 
     async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
         """Return the value or None for each key, without adding the keys to the read conflict set."""
         check_family(family)
-        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
-        return await self._transaction._get_many(as_keys(keys), family, keys_only=False, conflict=False)  # noqa: SLF001 - one class in two faces
+        await self._transaction.before_unchecked_read()
+        return await self._transaction.read_keys(keys, family, keys_only=False, conflict=False)
 
     async def get_range(
         self,
@@ -883,15 +890,13 @@ class SnapshotReads:
         family: str | None = None,
     ) -> list[KeyValue]:
         """Return the key-value pairs with begin <= key < end, without adding the range to the read conflict set."""
-        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
-        return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
-            begin, end, limit, family, reverse=reverse, conflict=False
-        )
+        await self._transaction.before_unchecked_read()
+        return await self._transaction.read_range(begin, end, limit, family, reverse=reverse, conflict=False)
 
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
         """Count the keys with begin <= key < end, without adding the range to the read conflict set."""
-        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
-        read = self._transaction._get_range  # noqa: SLF001 - one class in two faces
+        await self._transaction.before_unchecked_read()
+        read = self._transaction.read_range
         return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
 
 

@@ -27,7 +27,7 @@ class Turn:
 
     ::
 
-        with transaction._turn() as turn:
+        with transaction.turn() as turn:
             if turn.must_wait:
                 await on_loop(turn.wait())
             ...  # read and write

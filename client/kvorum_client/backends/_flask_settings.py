@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import hide_secrets
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.backends._base.settings import budget, byte_budget, is_unset, means_none, warn_once, whole_number
 from kvorum_client.database import AsyncDatabase, Database
 from kvorum_client.toolkit import check_url

@@ -12,10 +12,10 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client._toolkit import PAUSE_S, Outage  # noqa: F401 - 0.5.0 had PAUSE_S here
+from kvorum_client._base.outage import Outage
 from kvorum_client.database import KvorumError, OutcomeUnknownError, UnavailableError
 from kvorum_client.toolkit import on_loop, the_loop
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine

@@ -7,14 +7,14 @@ import math
 import pickle
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client._toolkit import keep_former_paths
+from kvorum_client._former import keep_former_paths
 from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.settings import budget, byte_budget, flag
 from kvorum_client.backends._caches.choice import BlockingCache, CacheSetup, CacheStats, open_cache
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.values import fitting
 from kvorum_client.toolkit import Seconds, ttl_of
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import Database

@@ -12,7 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, Transaction, WatchRange
-from kvorum_client._toolkit import outlasted
+from kvorum_client._base.outage import outlasted
 from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._messages import settings
 from kvorum_client.backends._messages.inbox import Inbox
@@ -28,7 +28,7 @@ from kvorum_client.backends._messages.topics import (
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
 from kvorum_client.toolkit import KEY_TTL, WATCH_WAIT_S, codec_named
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 with extra("channels"):
     from channels.exceptions import ChannelFull, InvalidChannelLayerError, MessageTooLarge

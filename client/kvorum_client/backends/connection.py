@@ -54,7 +54,7 @@ class Connection:
         return self._bridged[1]
 
     @property
-    def _url(self) -> str | None:
+    def url(self) -> str | None:
         """Opens the same database again, from any working directory."""
         return url_to_open(self._name) if self.source is None or isinstance(self.source, str) else None
 

@@ -19,8 +19,8 @@ from functools import cached_property, partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._former import keep_former_paths
 from kvorum_client._sharing.relative_paths import forget_settings, note_setting
-from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.session_keys import DJANGO_CACHE, SessionName
 from kvorum_client.backends._base.settings import seconds, whole_number
@@ -33,7 +33,7 @@ from kvorum_client.backends.breaker import OUTAGE
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Name, Values, fitting
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 with extra("django"):
     from asgiref.sync import sync_to_async

@@ -9,7 +9,7 @@ from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client._toolkit import keep_former_paths
+from kvorum_client._former import keep_former_paths
 from kvorum_client.backends import _flask_settings
 from kvorum_client.backends._base.session_keys import FLASK_CACHE, SessionName
 from kvorum_client.backends._base.settings import flag, seconds, whole_number
@@ -18,7 +18,7 @@ from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Name, fitting
-from kvorum_idl._clock import monotonic, wall
+from kvorum_idl.clock import monotonic, wall
 
 with extra("flask"):
     import flask

@@ -8,7 +8,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client import KvorumError
-from kvorum_client._toolkit import PAUSE_S_MAX
+from kvorum_client._base.outage import PAUSE_S_MAX
 from kvorum_client.backends._base import subspaces
 from kvorum_client.backends._base.settings import flag
 from kvorum_client.backends._messages import settings

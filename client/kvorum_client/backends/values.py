@@ -22,9 +22,9 @@ import secrets
 import struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client._toolkit import Inspector
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.database import AsyncTransaction, QuotaExceededError, UnavailableError
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence

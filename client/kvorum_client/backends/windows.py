@@ -10,7 +10,7 @@ import math
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.backends.values import TTL_MAX_S, fitting
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncTransaction

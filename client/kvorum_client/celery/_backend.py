@@ -18,7 +18,8 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.encoding import bytes_to_str, ensure_bytes
 
 from kvorum_client import PermissionDeniedError
-from kvorum_client._toolkit import Outage, Reserved
+from kvorum_client._base.outage import Outage
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery import _insides
 from kvorum_client.celery._chords import COUNT_MAX, Chord, sweep
 from kvorum_client.celery._link import part_for_work, worker_waits
@@ -26,7 +27,7 @@ from kvorum_client.celery._results import follow, pause
 from kvorum_client.celery._urls import checked, database, shown
 from kvorum_client.database import Database, KvorumError, TooLargeError, Transaction
 from kvorum_client.toolkit import KEY_TTL, Bridge
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

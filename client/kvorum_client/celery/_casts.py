@@ -11,10 +11,11 @@ from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import FutureVersionError, HistoryGoneError, KvorumError, WatchRange
-from kvorum_client._toolkit import Outage, new_after
+from kvorum_client._base.outage import Outage
+from kvorum_client._calls.watch import new_after
 from kvorum_client.celery._insides import workers
 from kvorum_client.celery._link import Link, log
-from kvorum_client.celery._stored import PAGE, Store, parts
+from kvorum_client.celery.stored import PAGE, Store, parts
 from kvorum_client.toolkit import WATCH_WAIT_S
 
 if TYPE_CHECKING:

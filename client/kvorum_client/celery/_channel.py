@@ -17,7 +17,7 @@ from kvorum_client.celery import _answers, _casts, _insides, _publishing
 from kvorum_client.celery._insides import workers
 from kvorum_client.celery._line import Line
 from kvorum_client.celery._link import Link, log, part_for_work
-from kvorum_client.celery._stored import PAGE, READY, Entry, Store
+from kvorum_client.celery.stored import PAGE, READY, Entry, Store
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -21,9 +21,9 @@ from kombu import serialization
 from kombu.exceptions import EncodeError, OperationalError
 from kombu.utils.encoding import ensure_bytes
 
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery._link import part_for_work
-from kvorum_client.celery._stored import once
+from kvorum_client.celery.stored import once
 from kvorum_client.database import CounterOverflowError, Database, KvorumError, TooLargeError, Transaction
 
 COUNT_MAX: Final = 2**63 - 1

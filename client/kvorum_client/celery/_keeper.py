@@ -12,7 +12,7 @@ from pathlib import Path
 from kvorum_client import KvorumError, LeaseNotFoundError
 from kvorum_client.celery._urls import database, for_other_process
 from kvorum_client.toolkit import Bridge
-from kvorum_idl._clock import monotonic, sleep
+from kvorum_idl.clock import monotonic, sleep
 
 
 class Keeper:

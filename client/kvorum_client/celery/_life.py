@@ -15,10 +15,10 @@ from kvorum_client import ConflictError, HistoryGoneError, KvorumError, LeaseNot
 from kvorum_client.celery._insides import runs_tasks_here
 from kvorum_client.celery._keeper import Keeper
 from kvorum_client.celery._link import Link, log, log_dead_letters
-from kvorum_client.celery._stored import PAGE, Entry, Store, parts
+from kvorum_client.celery.stored import PAGE, Entry, Store, parts
 from kvorum_client.database import KeptLease
 from kvorum_client.toolkit import LEASE_TTL
-from kvorum_idl._quantities import parse_duration
+from kvorum_idl.quantities import parse_duration
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -8,7 +8,7 @@ import random
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import HistoryGoneError, KvorumError, Watch, WatchRange
-from kvorum_client.celery._stored import LINE, PAGE, READY, Entry, Store
+from kvorum_client.celery.stored import LINE, PAGE, READY, Entry, Store
 from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 from kvorum_client.tuples import pack
 

@@ -12,10 +12,11 @@ from celery.exceptions import SoftTimeLimitExceeded
 from kombu.exceptions import OperationalError
 
 from kvorum_client import InvalidRequestError, KvorumError, PermissionDeniedError
-from kvorum_client._toolkit import Outage, Reserved
+from kvorum_client._base.outage import Outage
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery import _urls
 from kvorum_client.celery._insides import sends_successors, workers
-from kvorum_client.celery._stored import Entry, Store
+from kvorum_client.celery.stored import Entry, Store
 from kvorum_client.database import Database, Subspace
 from kvorum_client.toolkit import Bridge, sleep
 from kvorum_client.tuples import pack

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum_client.celery._stored import PAGE, READY, SHIFT, Store, stamp_of
+from kvorum_client.celery.stored import PAGE, READY, SHIFT, Store, stamp_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

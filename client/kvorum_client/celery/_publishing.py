@@ -16,8 +16,8 @@ from kombu.utils import json as kombu_json
 from kvorum_client import TooLargeError
 from kvorum_client.celery._insides import workers
 from kvorum_client.celery._link import part_for_work
-from kvorum_client.celery._stored import PART_BYTES, Entry, Store, once, parts
-from kvorum_idl._clock import wall
+from kvorum_client.celery.stored import PART_BYTES, Entry, Store, once, parts
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable

@@ -14,12 +14,12 @@ from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.exceptions import OperationalError
 
 from kvorum_client import ClientClosedError, ConflictError, KvorumError, LeaseNotFoundError, QuotaExceededError
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery._insides import is_cold, workers
 from kvorum_client.celery._life import Life
 from kvorum_client.celery._link import Link, background, log, log_dead_letters
 from kvorum_client.celery._moved import bring_forward
-from kvorum_client.celery._stored import DEATHS_MAX, LEASE_S, PAGE, Entry, Store
+from kvorum_client.celery.stored import DEATHS_MAX, LEASE_S, PAGE, Entry, Store
 
 if TYPE_CHECKING:
     from kvorum_client.celery._inbox import Inbox

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client.celery._stored import PAGE, READY, Entry, Store, parts
+from kvorum_client.celery.stored import PAGE, READY, Entry, Store, parts
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:

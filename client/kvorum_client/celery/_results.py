@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any
 from celery import exceptions
 
 from kvorum_client import KvorumError, WatchRange
-from kvorum_client._toolkit import Outage
+from kvorum_client._base.outage import Outage
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, Bridge, sleep
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator

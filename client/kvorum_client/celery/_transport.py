@@ -13,15 +13,15 @@ from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.transport import virtual
 
 from kvorum_client import KvorumError, QuotaExceededError
-from kvorum_client._toolkit import load_idl
 from kvorum_client.celery import _backend, _insides, _urls
 from kvorum_client.celery._channel import Channel
 from kvorum_client.celery._inbox import Inbox
 from kvorum_client.celery._insides import workers
 from kvorum_client.celery._link import Link, link_to
 from kvorum_client.celery._pump import Pump
-from kvorum_client.celery._stored import FORMAT, Store
-from kvorum_idl._clock import monotonic
+from kvorum_client.celery.stored import FORMAT, Store
+from kvorum_idl import load as load_idl
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._sharing.databases import name_of, shared_database, stand_ins, url_to_open
 from kvorum_client._sharing.relative_paths import absolute_url
-from kvorum_client._toolkit import Resolved
-from kvorum_client.celery._stored import SUBSPACE
+from kvorum_client.celery.stored import SUBSPACE
+from kvorum_client.database.opening.url import Resolved
 from kvorum_client.toolkit import check_url
 from kvorum_kombu import shown
 

@@ -9,19 +9,20 @@ from __future__ import annotations
 
 from kvorum_client import _former
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
-from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
-from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, AsyncTransaction
-from kvorum_client.database._aio.changes import AsyncChanges, Change
-from kvorum_client.database._aio.codecs import Codec
-from kvorum_client.database._aio.leases import AsyncLease, AsyncLock, LockHolder
-from kvorum_client.database._aio.mirror import AsyncMirror
-from kvorum_client.database._aio.mirror_snapshot import MirrorSnapshot
-from kvorum_client.database._aio.renewal import KeptLease
-from kvorum_client.database._blocking.blocking import Changes, Database, connect
-from kvorum_client.database._blocking.blocking_leases import Lease, Lock
-from kvorum_client.database._blocking.blocking_mirror import Mirror
-from kvorum_client.database._blocking.blocking_transaction import ReadTransaction, Transaction
+from kvorum_client.database.aio import AsyncDatabase, connect_async
+from kvorum_client.database.blocking import Database, connect
+from kvorum_client.database.locks.aio import AsyncLease, AsyncLock, LockHolder
+from kvorum_client.database.locks.blocking import Lease, Lock
+from kvorum_client.database.locks.renewal import KeptLease
 from kvorum_client.database.transactional import transactional
+from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncTransaction
+from kvorum_client.database.transactions.blocking import ReadTransaction, Transaction
+from kvorum_client.database.values.codecs import Codec
+from kvorum_client.database.watches.blocking_changes import Changes
+from kvorum_client.database.watches.blocking_mirror import Mirror
+from kvorum_client.database.watches.changes import AsyncChanges, Change
+from kvorum_client.database.watches.mirror import AsyncMirror
+from kvorum_client.database.watches.mirror_snapshot import MirrorSnapshot
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,

@@ -7,11 +7,11 @@ import inspect
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
-from kvorum_client.database._aio.aio import AsyncDatabase
-from kvorum_client.database._aio.aio_transaction import AsyncTransaction
-from kvorum_client.database._aio.pending import joined_step
-from kvorum_client.database._blocking.blocking import Database
-from kvorum_client.database._blocking.blocking_transaction import Transaction
+from kvorum_client.database.aio import AsyncDatabase
+from kvorum_client.database.blocking import Database
+from kvorum_client.database.transactions.aio import AsyncTransaction
+from kvorum_client.database.transactions.blocking import Transaction
+from kvorum_client.database.transactions.pending import joined_step
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -113,7 +113,7 @@ def _call_with(
 
 def _join_async(tr: AsyncTransaction, function: Callable[[AsyncTransaction], Any]) -> Any:
     """A plain ``def`` that only writes is done at once. Any other function returns a coroutine, which takes a turn."""
-    own = tr._within(tr.client._given)  # noqa: SLF001 - of this package
-    with tr.client._scopes.savepoint(tr.client._given):  # noqa: SLF001 - of this package
+    own = tr._within(tr.client.given)  # noqa: SLF001 - of this package
+    with tr.client.scopes.savepoint(tr.client.given):
         result = function(own)
     return joined_step(own, result) if isinstance(result, Coroutine) else result

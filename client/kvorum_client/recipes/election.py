@@ -9,7 +9,8 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import Outage, pass_on
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.outage import Outage
 from kvorum_client.database import AsyncLock, KvorumError
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.toolkit import (

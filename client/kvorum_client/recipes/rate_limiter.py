@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvorum_client.database import InvalidRequestError
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.toolkit import KEY_TTL, Bridge, seconds_of
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, Database

@@ -9,7 +9,6 @@ import signal
 import traceback
 from typing import TYPE_CHECKING
 
-from kvorum_client._toolkit import PAUSE_S, outlasted  # noqa: F401 - 0.5.0 had them here
 from kvorum_client.toolkit import current_task
 
 if TYPE_CHECKING:

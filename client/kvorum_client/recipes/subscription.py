@@ -13,8 +13,8 @@ import inspect
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S
-from kvorum_client._toolkit import Outage, note_history, position_of
+from kvorum_client._base.outage import PAUSE_S_MAX as RETRY_S
+from kvorum_client._base.outage import Outage
 from kvorum_client.database import (
     AsyncLock,
     Change,
@@ -28,6 +28,7 @@ from kvorum_client.database import (
     TransactionTooOldError,
     UnavailableError,
 )
+from kvorum_client.database.watches.changes import position_of
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.recipes.stop import Stop, watch_task
 from kvorum_client.toolkit import LEASE_TTL, SUBSCRIPTION, Bridge, monotonic, new_lock, on_loop, ttl_of
@@ -173,7 +174,7 @@ class AsyncSubscription:
 
     async def _watch(self, version: int | None, history: str) -> AsyncChanges:
         if version is not None:
-            note_history(self._db.client, version, history)
+            self._db.client.caller.points.remember(version, history)
         return self._db.watch(self._start, prefix=self._prefix, initial=version is None, from_version=version)
 
     async def _hand_out(self, lock: AsyncLock, handler: _Handler, changes: AsyncChanges) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum_client._toolkit import keep_former_paths
+from kvorum_client._former import keep_former_paths
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._api.handles import JobFailedError, JobHandle, TaskQueue
 from kvorum_client.tasks._attempt.progress import report_progress

@@ -8,8 +8,8 @@ import json
 import math
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client._jobs import job_clock
 from kvorum_client.database import AsyncDatabase
-from kvorum_client.recipes import jobs
 from kvorum_client.tasks._attempt.running import arun_job, run_job
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._stored import joins, schema, steps
@@ -53,7 +53,7 @@ class EagerWorker:
             delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
             most: The number of attempts after which RuntimeError is raised, in case a task enqueues itself forever.
         """
-        hooks, loop = app._hooks, contextlib.AsyncExitStack()  # noqa: SLF001 - of this package
+        hooks, loop = app.hooks, contextlib.AsyncExitStack()
         with hooks.process():
             Bridge(app.db).call(loop.enter_async_context(hooks.loop()))
             try:
@@ -79,7 +79,7 @@ class EagerWorker:
 
         Async tasks run on the caller's event loop. Those that take ``tr`` run on the database's event loop.
         """
-        hooks = app._hooks  # noqa: SLF001 - of this package
+        hooks = app.hooks
         with hooks.process():
             async with hooks.loop():
                 return await self._arun(app, most, delayed=delayed)
@@ -103,7 +103,7 @@ class EagerWorker:
 
         async def claim(tr: Transaction) -> tuple[Claim, Transaction] | None:
             waiting, later = await _candidates(app, tr)
-            now = math.inf if delayed and not waiting else jobs.wall()
+            now = math.inf if delayed and not waiting else job_clock.wall()
             due = sorted((each for each in later if each["due"] <= now), key=lambda each: each["due"])
             record = min(waiting + (due[:1] if now == math.inf else due), key=urgency, default=None)
             if record is None or (task := app.find(record["task"])) is None:
@@ -119,7 +119,7 @@ class EagerWorker:
             arguments = await store.attached(tr, record, "arguments") or b""
             return Claim(running, arguments, 0, results=await joins.results(store, tr, record)), tr
 
-        while await app.connection.db.client.run(lambda tr: joins.review(store, tr, jobs.wall())) == 0:
+        while await app.connection.db.client.run(lambda tr: joins.review(store, tr, job_clock.wall())) == 0:
             pass
         found = await app.connection.db.client.run(claim)
         return None if found is None else found[0]._replace(version=found[1].committed_version or 0)

@@ -17,9 +17,10 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import keep_former_paths, log_thread
+from kvorum_client._base import log_thread
+from kvorum_client._former import keep_former_paths
+from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import KvorumError
-from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._api.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
 from kvorum_client.tasks._logging import ending, failures, logs
 from kvorum_client.tasks._parent.engine import MARGIN, QUEUES_MAX, Engine
@@ -162,7 +163,7 @@ def _prepare_url(app: Tasks, source: str | None) -> None:
         raise ValueError(msg)
     if re.match(r"\W*file:", url):
         _import_server()
-    _ = app.connection._url  # noqa: SLF001 - chooses the directory, so that all forks inherit one choice
+    _ = app.connection.url
 
 
 def _import_server() -> None:

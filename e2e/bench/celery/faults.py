@@ -25,8 +25,8 @@ from bench.celery.site import POOLS, WAIT_S, Site
 from bench.clusters import Kvorum
 from bench.runner import Harness, Parser
 from bench.verdicts import Verdict, at_least, at_most
-from kvorum_client.celery._inspection import CeleryQueue
-from kvorum_client.celery._stored import DEATHS_MAX, LEASE_S
+from kvorum_client.celery.inspection import CeleryQueue
+from kvorum_client.celery.stored import DEATHS_MAX, LEASE_S
 
 IGNORES_LOAD: Final = True
 OUTAGE_S: Final = 35.0

@@ -18,7 +18,7 @@ from bench.celery.site import WAIT_S, Site
 from bench.clusters import BenchError, Cluster, Kvorum, Redis
 from bench.runner import Harness, Parser, alternate
 from bench.verdicts import at_most
-from kvorum_client.celery._stored import LEASE_S
+from kvorum_client.celery.stored import LEASE_S
 
 COMMITS: Final = "commits"
 REST_S: Final = 1.5

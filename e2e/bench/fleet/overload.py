@@ -65,7 +65,7 @@ async def _hundred_keys(program: Program) -> Call:
 
     async def call() -> None:
         fields = {"read_version": 0, "operations": operations, "read_conflict_keys": []}
-        await program.db.client._caller.call("atomicCommit", fields)  # noqa: SLF001 - see above
+        await program.db.client.caller.call("atomicCommit", fields)
 
     return call
 

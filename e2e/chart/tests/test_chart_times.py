@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cluster.rendering import needs_helm, one_worker, refusal, render, template
-from kvorum_idl._quantities import parse_duration
+from kvorum_idl.quantities import parse_duration
 
 pytestmark = [needs_helm, one_worker]
 

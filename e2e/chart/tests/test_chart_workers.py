@@ -12,7 +12,7 @@ from cluster.programs import worker_examples
 from cluster.release import ROOT
 from cluster.rendering import needs_helm, render
 from kvorum_client._connections.tokens import POD_FILE
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 
 pytestmark = needs_helm
 

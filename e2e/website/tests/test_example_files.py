@@ -14,7 +14,7 @@ from cluster.commands import run
 from cluster.release import ROOT
 from cluster.rendering import needs_helm, render
 from kvorum_client._connections.tokens import POD_FILE
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 from tests.support.markdown import code
 
 EXAMPLE = ROOT / "docs/example"

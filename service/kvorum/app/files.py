@@ -10,10 +10,10 @@ from kvorum.app.directory import open_directory
 from kvorum.app.encryption import credentials_of
 from kvorum.app.room_settings import engine_tuning, first_configuration
 from kvorum.cluster.place import check_place
-from kvorum.config._ports import check_ports
+from kvorum.config.ports import check_ports
 from kvorum.consensus.base.applier import head_start
 from kvorum.consensus.driver.entrance import check_log_fits
-from kvorum.restore._inspection import Contents, inspect_directory
+from kvorum.restore.inspection import Contents, inspect_directory
 from kvorum.space.sizes import sizes
 from kvorum.space.usage import Limits
 from kvorum.space.watch import SpaceWatch

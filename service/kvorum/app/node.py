@@ -51,10 +51,10 @@ from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.space.watch import LOOK_S
 from kvorum.storage import layout
-from kvorum.storage._peer_notes import PeerNotesFile
+from kvorum.storage.peer_notes import PeerNotesFile
 from kvorum.storage.rocksdb import must_not_be_stopped
 from kvorum.thrift.server import ThriftServer
-from kvorum_idl._clock import machine_ns, monotonic
+from kvorum_idl.clock import machine_ns, monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable

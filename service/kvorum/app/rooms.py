@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.cache.caches import Caches
 from kvorum.cache.service import CacheService
-from kvorum.cluster._witnesses import Witnesses
 from kvorum.cluster.cluster import Cluster
+from kvorum.cluster.witnesses import Witnesses
 from kvorum.consensus.consensus import Consensus
 from kvorum.routing.manager import RoutingManager
 

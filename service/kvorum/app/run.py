@@ -22,7 +22,7 @@ import uvloop
 
 import kvorum
 from kvorum.app._heap import Heap
-from kvorum.app._signals import LOOK_S, take_signals
+from kvorum.app.signals import LOOK_S, take_signals
 from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode

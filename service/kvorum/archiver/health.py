@@ -14,7 +14,7 @@ from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
-from kvorum.backup._links import file_behind
+from kvorum.backup.links import file_behind
 
 if TYPE_CHECKING:
     from kvorum.archiver.copier import Copier

@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from kvorum.admin._download import download
 from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
 from kvorum.admin.client import AdminError
+from kvorum.admin.download import download
 from kvorum.archiver.copier import suits
 from kvorum.backup.archive import Listing
 from kvorum.backup.catalogue import Moment, Timeline

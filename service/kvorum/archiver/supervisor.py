@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from kvorum.app._signals import take_signals
+from kvorum.app.signals import take_signals
 from kvorum.config.moment import show_time
 
 if TYPE_CHECKING:

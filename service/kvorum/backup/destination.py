@@ -20,7 +20,7 @@ from kvorum.backup.names import backups_in, name_of
 from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
 from kvorum.config.text import directory_slip
-from kvorum_idl._variables import has_variable
+from kvorum_idl.variables import has_variable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -9,8 +9,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, Protocol
 
-from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.links import file_behind, link_note
 from kvorum.backup.streams import as_pieces
 from kvorum.storage.ownership import sync_directory
 

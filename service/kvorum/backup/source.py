@@ -21,7 +21,7 @@ from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
 from kvorum.backup.tail import Tail, find_tail
 from kvorum.config.moment import show_time
-from kvorum.core._packed import HEAD_BYTES, packing_of
+from kvorum.core.packed import HEAD_BYTES, packing_of
 
 if TYPE_CHECKING:
     import io

@@ -10,7 +10,7 @@ from kvorum.cache.index import HASH_BITS, POSITIONS
 from kvorum.cache.requests import Kind, Reply
 from kvorum.cache.table import Pool, Table, size_of
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum_idl._cache import VALUE_BYTES_MAX
+from kvorum_idl.cache import VALUE_BYTES_MAX
 from kvorum_idl.values import COUNTER_LIMIT
 
 if TYPE_CHECKING:

@@ -17,14 +17,14 @@ from kvorum.cache.outcomes import Outcomes
 from kvorum.cache.requests import FIRST_WRITE, Kind, Reply
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import Role
-from kvorum_idl._cache import EPOCH_S_MIN, EPOCHS_APART
+from kvorum_idl.cache import EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
     from kvorum.cache.caches import Caches
     from kvorum.cache.requests import Pending, Request
-    from kvorum.cluster._witnesses import Witnesses
+    from kvorum.cluster.witnesses import Witnesses
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
 

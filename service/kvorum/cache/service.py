@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from kvorum.cache.requests import Pending, Reply, Request
-    from kvorum.cluster._witnesses import Witnesses
+    from kvorum.cluster.witnesses import Witnesses
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId

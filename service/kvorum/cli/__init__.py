@@ -41,7 +41,7 @@ def _prepare_signals() -> None:
     if os.getpid() == 1:
         signal.signal(signal.SIGTERM, _terminate)
     if sys.argv[1:2] in (["serve"], ["archive"]):
-        from kvorum.app._signals import take_signals
+        from kvorum.app.signals import take_signals
 
         take_signals()
 

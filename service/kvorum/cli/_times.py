@@ -7,7 +7,7 @@ from typing import Any
 
 import typer
 
-from kvorum_idl._quantities import parse_seconds
+from kvorum_idl.quantities import parse_seconds
 
 
 def as_time(least: float = -math.inf, most: float | None = None, metavar: str | None = "TIME") -> dict[str, Any]:

@@ -21,7 +21,7 @@ from kvorum.cli.target import Target, cluster
 from kvorum.config.exposure import UNPROVEN_PEERS
 from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client._base.hiding import hide_secrets
-from kvorum_client.database._aio.url import split, stray_in
+from kvorum_client.database.opening.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
 

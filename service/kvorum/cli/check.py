@@ -23,7 +23,7 @@ from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
 from kvorum.observe import obstacles
-from kvorum.observe._placement import Placement, describe_placement
+from kvorum.observe.placement import Placement, describe_placement
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client import split_endpoint
 from kvorum_client.database import AsyncTransaction, connect_async
-from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.queues.aio import AsyncQueue
 from kvorum_client.tasks import Tasks
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 

@@ -22,7 +22,7 @@ from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._api.past import UNKNOWN
 from kvorum_client._sharing.relative_paths import holds_database
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 
 if TYPE_CHECKING:
     import io

@@ -14,7 +14,7 @@ import typer
 from kvorum.cli.byte_keys import STDIN, read_stdin
 from kvorum.cli.declare import Parser
 from kvorum.cli.output import usage_error
-from kvorum_idl._quantities import parse_duration
+from kvorum_idl.quantities import parse_duration
 
 
 class JsonOption(NamedTuple):

@@ -19,7 +19,7 @@ from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_erro
 from kvorum.cli.target import Target, target_from, url_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import InvalidRequestError, KvorumError, LeaseLostError
-from kvorum_client.database._aio.leases import LOCK
+from kvorum_client.database.locks.aio import LOCK
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncLock

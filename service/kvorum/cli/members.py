@@ -17,7 +17,7 @@ from kvorum.cli.nodes import Asked, ask, newest_view, without_leader
 from kvorum.cli.output import console, fail, note, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.cluster.copies import KEEP_THE_DIRECTORY
-from kvorum.config._member_list import KEEPS_ITS_PLACE
+from kvorum.config.member_list import KEEPS_ITS_PLACE
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:

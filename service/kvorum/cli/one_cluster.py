@@ -14,7 +14,7 @@ from kvorum.cli.output import fail
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient, NodeStatus
 from kvorum_client._base.times import STATUS_OVERDUE_S
-from kvorum_client._core.agreement import Agreement
+from kvorum_client._nodes.agreement import Agreement
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

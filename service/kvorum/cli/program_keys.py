@@ -22,7 +22,7 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient, KvorumError, Transaction
 from kvorum_client._api.notation import jsonable
 from kvorum_client.database import AsyncDatabase, Change
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.subspace import Key, Subspace
 
 

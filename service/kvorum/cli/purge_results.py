@@ -10,9 +10,9 @@ from kvorum.cli.declare import command
 from kvorum.cli.output import note, usage_error
 from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL
-from kvorum_client.celery import _old_results
-from kvorum_idl._clock import wall
-from kvorum_idl._quantities import parse_duration
+from kvorum_client.celery import old_results
+from kvorum_idl.clock import wall
+from kvorum_idl.quantities import parse_duration
 
 
 @command("purge-results", BY_URL)
@@ -47,7 +47,7 @@ async def purge(
     before = None if older_than is None else wall() - _seconds(older_than)
     keys.target.must_exist()
     async with keys.database() as db:
-        purged = await _old_results.purge(db, before, None if all_prefixes else global_keyprefix or "")
+        purged = await old_results.purge(db, before, None if all_prefixes else global_keyprefix or "")
     if not any(purged):
         hint = "its path must be that of result_backend. Give a global_keyprefix as --global-keyprefix, not in the path"
         note(f"no result of Celery was found at this URL; {hint}")

@@ -16,14 +16,14 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.target import OUTPUT, Target, url_option
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.celery._inspection import CeleryQueue, Message
-from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.celery.inspection import CeleryQueue, Message
+from kvorum_client.queues.aio import AsyncQueue
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
     from kvorum_client.database import AsyncDatabase
-    from kvorum_client.recipes.jobs import Job
+    from kvorum_client.queues.jobs import Job
 
 PAGE: Final = 100
 CHARACTERS: Final = 200

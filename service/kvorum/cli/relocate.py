@@ -14,7 +14,7 @@ from kvorum.cli.declare import command
 from kvorum.cli.nodes import running_nodes
 from kvorum.cli.output import fail, print_json
 from kvorum.cli.target import OUTPUT, Target, target_from
-from kvorum.config._member_list import effective_endpoint
+from kvorum.config.member_list import effective_endpoint
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 

@@ -10,9 +10,9 @@ import typer
 
 from kvorum.cli.declare import command
 from kvorum.cli.output import fail
-from kvorum.config._member_list import effective_endpoint
 from kvorum.config.exposure import check_exposure
 from kvorum.config.load import Flags, load_settings
+from kvorum.config.member_list import effective_endpoint
 from kvorum.core.errors import StartupError
 
 Config = Annotated[Path | None, typer.Option("--config", "-c", help="TOML configuration file.")]

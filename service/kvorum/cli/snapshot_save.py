@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from kvorum.admin._download import download
 from kvorum.admin.backup_reports import (
     READ_TIMEOUT_S,
     REPORT_TIMEOUT_S,
@@ -22,13 +21,14 @@ from kvorum.admin.backup_reports import (
     report_retention,
 )
 from kvorum.admin.client import AdminError
+from kvorum.admin.download import download
 from kvorum.archiver.nodes import Nodes, set_back
 from kvorum.archiver.secret import RECIPIENTS
-from kvorum.backup._links import file_behind, link_note
 from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination, PlainFileError
 from kvorum.backup.folders import Directory, name_is_taken
+from kvorum.backup.links import file_behind, link_note
 from kvorum.backup.names import SAVE
 from kvorum.backup.retention import HOW_TO_END, Retention
 from kvorum.cli._typed_words import refuse_empty_variable

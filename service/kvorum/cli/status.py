@@ -25,8 +25,8 @@ from kvorum.cli.status_pages import (
 from kvorum.cli.target import Target, cluster
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
-from kvorum.observe._placement import describe_placement
 from kvorum.observe.obstacles import is_full, reasons
+from kvorum.observe.placement import describe_placement
 from kvorum.observe.sickness import describe_sickness
 from kvorum_client import NodeStatus
 

@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum.admin.client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
 from kvorum.cli.one_cluster import PAGE_TIMEOUT_S, different_clusters
-from kvorum.observe._placement import best_informed
+from kvorum.observe.placement import best_informed
 from kvorum_client import KvorumError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from kvorum.cli.nodes import Node
-    from kvorum.observe._placement import Placement
+    from kvorum.observe.placement import Placement
 
 
 def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection, dict[str, Any]]:

@@ -22,7 +22,7 @@ from kvorum_client import KvorumClient, Tls, Token
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase
-    from kvorum_client.database._aio.url import Address
+    from kvorum_client.database.opening.url import Address
 
 LOCALHOST: Final = "localhost:9090"
 TIMEOUT_S: Final = 15.0
@@ -89,7 +89,7 @@ class Target:
 
     def database(self, **changes: Any) -> AsyncDatabase:
         """The database of the URL, with these changes to its `Address`. Values are not decoded."""
-        from kvorum_client.database._aio.aio import open_database
+        from kvorum_client.database.aio import open_database
 
         assert self.address is not None
         return open_database(replace(self.address, values="bytes", **changes), on_wait=say_waiting)
@@ -136,7 +136,7 @@ def _chosen_source(context: typer.Context, typed: set[str]) -> Literal["url", "o
 
 def _address(context: typer.Context, url: str) -> Address:
     """Celery's settings name a directory with a prefix."""
-    from kvorum_client.database._aio.url import parse
+    from kvorum_client.database.opening.url import parse
 
     try:
         address = parse(url.removeprefix("kvorum+"))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.config._member_list import KEEPS_ITS_PLACE
 from kvorum.config.endpoints import same_endpoint
+from kvorum.config.member_list import KEEPS_ITS_PLACE
 from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:

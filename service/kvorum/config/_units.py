@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import Final
 
-from kvorum_idl._quantities import parse_duration, parse_size
+from kvorum_idl.quantities import parse_duration, parse_size
 
 _KIB: Final = 1024
 _BYTES: Final = "bytes"

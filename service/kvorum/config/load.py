@@ -12,11 +12,11 @@ from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.config._member_list import KEEPS_ITS_PLACE, check_advertised_endpoint
 from kvorum.config.access_file import read_access_file
 from kvorum.config.endpoints import LOOPBACK, PORT_MAX, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
 from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
+from kvorum.config.member_list import KEEPS_ITS_PLACE, check_advertised_endpoint
 from kvorum.config.settings import Flags, Settings, Tls
 from kvorum.config.sources import Value, Values, bad_value, build_sections, read_environment, read_file
 from kvorum.config.text import clean, directory_slip

@@ -8,7 +8,7 @@ from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NoReturn
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
-from kvorum_idl._quantities import parse_duration
+from kvorum_idl.quantities import parse_duration
 
 END: Final = "end"
 """Instead of a time: as far as the archive goes."""

@@ -8,7 +8,7 @@ import re
 from pathlib import PurePath
 from typing import Final
 
-from kvorum_idl._variables import has_variable
+from kvorum_idl.variables import has_variable
 
 _BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
 _VALUE: Final = re.compile(

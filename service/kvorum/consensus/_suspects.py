@@ -14,8 +14,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, TypeAlias
 
 from kvorum.consensus.base.frames import Position
-from kvorum.core._peer_note import PeerNote
 from kvorum.core.machine import SuspectsChanged
+from kvorum.core.peer_note import PeerNote
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

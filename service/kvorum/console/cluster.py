@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.console.problems import problems
 from kvorum.console.source import STRANGER, RefusedError
-from kvorum.observe._placement import best_informed
+from kvorum.observe.placement import best_informed
 from kvorum_client import KvorumError
 from kvorum_client._api.inspection import Inspector
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum.console.source import Source, Visitor
-    from kvorum.observe._placement import Placement
+    from kvorum.observe.placement import Placement
     from kvorum_client import KvorumClient, NodeStatus
     from kvorum_client.results import Member
 

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import keys, tree, values
 from kvorum.console.question import invalid
 from kvorum_client._api.inspection import Inspector
-from kvorum_client.celery._inspection import COUNTERS, CeleryQueue
+from kvorum_client.celery.inspection import COUNTERS, CeleryQueue
 from kvorum_client.database import AsyncDatabase
-from kvorum_client.database._aio.codecs import CODECS
-from kvorum_client.database._aio.leases import ELECTION, LOCK, LOCKS, SEMAPHORE, SUBSCRIPTION
-from kvorum_client.recipes.jobs import QUEUES
-from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.database.locks.aio import ELECTION, LOCK, LOCKS, SEMAPHORE, SUBSCRIPTION
+from kvorum_client.database.values.codecs import CODECS
+from kvorum_client.queues.aio import AsyncQueue
+from kvorum_client.queues.jobs import QUEUES
 from kvorum_client.subspace import Subspace
 from kvorum_client.tasks._stored.store import TASKS
 from kvorum_client.tuples import unpack

@@ -19,8 +19,8 @@ from aiohttp import web
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.console.web import add_console
 from kvorum.observe.callers import Callers
-from kvorum_client.database._aio.aio import open_database
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.aio import open_database
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
-    from kvorum_client.database._aio.url import Address
+    from kvorum_client.database.opening.url import Address
 
 HOST: Final = "127.0.0.1"
 SOCKETS: Final = Path("/proc/net/tcp")

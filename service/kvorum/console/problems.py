@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.limits import LAG_MAX
 from kvorum.core.status import Sickness
-from kvorum.observe._placement import describe_risks
+from kvorum.observe.placement import describe_risks
 from kvorum.observe.sickness import describe_sickness
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import tree, values
 from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
-from kvorum_client.database._aio.codecs import CODECS
+from kvorum_client.database.values.codecs import CODECS
 from kvorum_client.subspace import Subspace
 from kvorum_client.tasks._stored import damage, joins, schema, tally, totals
 from kvorum_client.tasks._stored.records import STATES

@@ -15,9 +15,9 @@ from kvorum.console._sessions import blurred
 from kvorum_client._base.usage import LOCKS, QUEUES, Home, Use
 from kvorum_client._calls.batches import PAGE_KEYS
 from kvorum_client.backends._base import subspaces as backends
-from kvorum_client.celery import _usage as celery
-from kvorum_client.database._aio import place as locks
-from kvorum_client.recipes import _usage as queues
+from kvorum_client.celery import usage as celery
+from kvorum_client.database.locks import place as locks
+from kvorum_client.queues import usage as queues
 from kvorum_client.tasks._stored import usage as tasks
 from kvorum_client.tuples import pack
 

@@ -2,7 +2,7 @@
 Which consensus algorithms there are; the one place that knows them all.
 
 An algorithm is a folder with a module that offers ``create_machine`` (`core.machine.MachineFactory`), one line here,
-and one in the layers of pyproject.toml. A cluster keeps the algorithm with which it was formed: its data directories
+and one in the layers of .ci/imports.toml. A cluster keeps the algorithm with which it was formed: its data directories
 record the name, and its nodes say it in the handshake.
 """
 

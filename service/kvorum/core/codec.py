@@ -61,7 +61,7 @@ from kvorum.core.operations import (
 )
 from kvorum.core.queues import LOCKS
 from kvorum.core.steps import finished
-from kvorum_idl._strings import BULK_MIN, Heads, OtherFormError
+from kvorum_idl.strings import BULK_MIN, Heads, OtherFormError
 from kvorum_idl.values import FENCED_MAX, HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:

@@ -23,7 +23,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded.node import CLOSE_S, NODE, STOP_S, open_embedded, refuse_data_directory
 from kvorum.embedded.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.storage.data_directory import DirectoryInUseError
-from kvorum_idl._clock import monotonic, sleep
+from kvorum_idl.clock import monotonic, sleep
 
 LOOK_S: Final = 0.1
 """How often it looks for a program that would own the directory."""

@@ -22,7 +22,7 @@ from kvorum.core.errors import StartupError
 from kvorum.storage.kernel_lock import kernel_lock
 from kvorum.storage.layout import LOG, SOCKET, owner_of
 from kvorum.storage.ownership import hand_over, make_directories
-from kvorum_idl._clock import sleep
+from kvorum_idl.clock import sleep
 
 if TYPE_CHECKING:
     import asyncio

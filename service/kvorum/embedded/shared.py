@@ -24,7 +24,7 @@ from kvorum.embedded.owner_socket import Claim, ClaimedError, Held, dial, has_ca
 from kvorum.storage.data_directory import DirectoryInUseError
 from kvorum.storage.layout import LOG, SOCKET
 from kvorum.storage.pin import leads_to
-from kvorum_idl._clock import monotonic, sleep
+from kvorum_idl.clock import monotonic, sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable

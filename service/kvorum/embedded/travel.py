@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum_idl._clock import machine_ns, may_be_patched, wall_ns
+from kvorum_idl.clock import machine_ns, may_be_patched, wall_ns
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -12,10 +12,10 @@ import re
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
-from kvorum.core._packed import HEAD_BYTES, packing_of
 from kvorum.core.limits import KEY_BYTES_CEILING
+from kvorum.core.packed import HEAD_BYTES, packing_of
 from kvorum_client._api.past import UNKNOWN, Row
-from kvorum_client.database._aio.codecs import Codec, JsonCodec, codec_named
+from kvorum_client.database.values.codecs import Codec, JsonCodec, codec_named
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:

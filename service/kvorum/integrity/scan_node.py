@@ -15,7 +15,7 @@ from kvorum.storage.file_check import check_files, fetch_table
 from kvorum.storage.layout import SCAN, write_atomically
 from kvorum.storage.rocksdb import FILE_BYTES
 from kvorum.storage.table_spans import TableSpan, table_spans
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Generator

@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.kubernetes.client import Failure
-from kvorum.observe._placement import DOMAINS, describe_risks, find_spread
 from kvorum.observe.metrics import Metric
+from kvorum.observe.placement import DOMAINS, describe_risks, find_spread
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
     from kvorum.kubernetes.api import KubernetesApi
     from kvorum.kubernetes.events import Events
-    from kvorum.observe._placement import Placement
+    from kvorum.observe.placement import Placement
 
 REREAD_S: Final = 60.0
 """A pod never moves, but may get its zone's label late. The pod of a member that has restarted is read at once."""

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING, Any
 
 import structlog
 
-from kvorum.config._ports import http_port_error
 from kvorum.config.endpoints import local_socket
 from kvorum.config.listening import WILDCARDS, listening_sockets
+from kvorum.config.ports import http_port_error
 from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.observe.admin import AdminRoutes
 from kvorum.observe.callers import Callers

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.observe.metrics import histogram
-from kvorum_idl._clock import perf_counter
+from kvorum_idl.clock import perf_counter
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

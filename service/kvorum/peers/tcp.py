@@ -7,8 +7,8 @@ import contextlib
 import functools
 from typing import TYPE_CHECKING, Any
 
-from kvorum.config._ports import peer_port_error
 from kvorum.config.listening import EVERYWHERE, listening_sockets
+from kvorum.config.ports import peer_port_error
 from kvorum.core.errors import RemoteError
 from kvorum.peers.connection import AcceptedConnection
 from kvorum.peers.limits import (

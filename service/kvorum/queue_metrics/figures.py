@@ -12,9 +12,10 @@ from urllib.parse import quote
 
 from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_client import KeyValue, KvorumError
-from kvorum_client.celery import _inspection, _stored
-from kvorum_client.database._aio.codecs import CODECS
-from kvorum_client.recipes import jobs
+from kvorum_client.celery import inspection
+from kvorum_client.celery import stored as celery_stored
+from kvorum_client.database.values.codecs import CODECS
+from kvorum_client.queues import jobs
 from kvorum_client.subspace import Subspace
 from kvorum_client.tasks._stored import schema, stored_schedules
 from kvorum_client.tasks._stored.store import TASKS, Store, number
@@ -139,9 +140,9 @@ class Figures:
             yield
 
     async def _celery(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
-        store = _stored.Store(space / _inspection.COUNTERS[0], cast("Transaction", self._reads))
+        store = celery_stored.Store(space / inspection.COUNTERS[0], cast("Transaction", self._reads))
         await store.check_format()
-        workers, stem = await store.workers(), space.pack(_inspection.COUNTERS)
+        workers, stem = await store.workers(), space.pack(inspection.COUNTERS)
         async for name in self._names(stem, lambda key: unpack(key, len(stem))[0]):
             if self._has_room("queue"):
                 with self._readable():

@@ -9,7 +9,7 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.storage.file_check import check_files
 from kvorum.storage.layout import LAST_REBUILD, LOG, write_atomically
 from kvorum.storage.pin import explained
-from kvorum_idl._clock import machine_ns
+from kvorum_idl.clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

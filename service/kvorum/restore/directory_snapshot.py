@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import StartupError, StorageFailedError, WriteStalledError
 from kvorum.core.snapshot import Manifest
-from kvorum.restore._inspection import Contents, inspect_directory
+from kvorum.restore.inspection import Contents, inspect_directory
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.upkeep.transfer import Export
 from kvorum.storage.data_directory import DataDirectory

@@ -18,7 +18,7 @@ from kvorum.routing.catching_up import CatchingUp
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.cluster._witnesses import Witnesses
+    from kvorum.cluster.witnesses import Witnesses
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite

@@ -17,7 +17,7 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from kvorum_idl._clock import machine_ns
+from kvorum_idl.clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -18,7 +18,7 @@ from kvorum.core.errors import StartupError
 from kvorum.security._pem import certificates_in, evident_fault, fault_of_certificates
 from kvorum.security._pipes import readable, receive
 from kvorum.security._trial import Ends, Flaw, find_flaws, other_name
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from pathlib import Path

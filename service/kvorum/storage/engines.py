@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, Protocol, Self, cast
 
-from kvorum.core._advice import how_to_install
+from kvorum.core.advice import how_to_install
 from kvorum.core.engines import ENGINES
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import StorageEngine

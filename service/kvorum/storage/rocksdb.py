@@ -24,7 +24,7 @@ from kvorum.storage.faults import rocksdb_failure
 from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.ownership import denied
 from kvorum.storage.pin import explained
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

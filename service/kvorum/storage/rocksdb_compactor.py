@@ -21,7 +21,7 @@ from kvorum.core.ports import EngineFiles
 from kvorum.space import merges
 from kvorum.storage.layout import COMPACTION_DONE, COMPACTION_DUE
 from kvorum.storage.rocksdb import FLUSHED_FILES_MAX, MEBIBYTE, be_nice, unmerged_bytes
-from kvorum_idl._clock import machine_ns
+from kvorum_idl.clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -10,7 +10,7 @@ from http.client import HTTPException
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
 
-from kvorum_idl._clock import monotonic, sleep
+from kvorum_idl.clock import monotonic, sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -70,9 +70,9 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
         raise pytest.UsageError(msg)
     run.mode = mode
     if mode:
-        from kvorum_client.tasks import _at_once  # noqa: PLC0415 - loads the client
+        from kvorum_client.tasks import at_once  # noqa: PLC0415 - loads the client
 
-        _at_once.isolate(eager=mode == "eager")
+        at_once.isolate(eager=mode == "eager")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -106,7 +106,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
     """Begin the eager mode, once the program is imported."""
     run = _runs[session.config]
     if run.mode == "eager":
-        sys.modules["kvorum_client.tasks._at_once"].begin()
+        sys.modules["kvorum_client.tasks.at_once"].begin()
     run.test_files = {getattr(item, "path", None) or Path(item.fspath) for item in session.items}  # fspath: pytest 6
 
 

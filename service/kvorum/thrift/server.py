@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from kvorum.config._ports import client_port_error
 from kvorum.config.listening import is_loopback, listening_sockets
+from kvorum.config.ports import client_port_error
 from kvorum.core.damage import UNMONITORED
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
@@ -31,7 +31,7 @@ from kvorum.thrift.enforcement import Enforcement
 from kvorum.thrift.protocol.scanner import MALFORMED_REASONS
 from kvorum.thrift.routes import routes_of
 from kvorum.thrift.rules import DAMAGED, DEFECT
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -94,8 +94,8 @@ class ThriftServer:
         settings: ThriftSettings,
         scheduler: Scheduler,
         *,
-        clock: Callable[[], float] = _clock.monotonic,
-        wall: Callable[[], float] = _clock.wall,
+        clock: Callable[[], float] = clock.monotonic,
+        wall: Callable[[], float] = clock.wall,
         draw: Callable[[], float] = random.random,
         engine_statistics: Callable[[], EngineStatistics] = EngineStatistics,
         on_defect: Callable[[BaseException], None] | None = None,

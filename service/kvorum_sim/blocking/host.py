@@ -13,7 +13,7 @@ from kvorum_client._base import inline
 from kvorum_client._calls import direct, witnesses
 from kvorum_client._connections import line
 from kvorum_client._connections.connection import look_at
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 from kvorum_sim.blocking.descriptors import Poller, Selector, Socket
 from kvorum_sim.blocking.threads import block, virtual_loop
 

@@ -98,7 +98,7 @@ class Program:
         self._host = Host(world.loop) if blocks else None
         times = {"timeout_s": timeout_s, "attempt_timeout_s": attempt_timeout_s}
         self.client = world.clients.new_client(place, endpoints, f"{world.seed} {place} client", self._host, **times)
-        self._cache = self.client._cache  # noqa: SLF001 - as the back ends do
+        self._cache = self.client.cache
 
     async def _run(self, work: Coroutine[Any, Any, Any]) -> Any:
         host = self._host

@@ -19,7 +19,7 @@ from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, open_database
 
 if TYPE_CHECKING:
     from kvorum.core.ids import Index
-    from kvorum_client.database._aio.aio import AsyncDatabase
+    from kvorum_client.database.aio import AsyncDatabase
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World
 

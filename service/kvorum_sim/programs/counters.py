@@ -18,7 +18,7 @@ from kvorum_client import KvorumError
 from kvorum_sim.programs.databases import CODEC, SPACE, open_database, time_of
 
 if TYPE_CHECKING:
-    from kvorum_client.database._aio.aio import AsyncDatabase
+    from kvorum_client.database.aio import AsyncDatabase
     from kvorum_sim.model import Lookup, Reference
     from kvorum_sim.world import World
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.database._aio.aio import AsyncDatabase
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.aio import AsyncDatabase
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_d
 
 if TYPE_CHECKING:
     from kvorum.core.ids import Index
-    from kvorum_client.database._aio.aio import AsyncDatabase, AsyncTransaction
-    from kvorum_client.database._aio.leases import AsyncLease, AsyncLock
+    from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction
+    from kvorum_client.database.locks.aio import AsyncLease, AsyncLock
     from kvorum_client.subspace import Key
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World

@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client import KvorumError
+from kvorum_client._jobs import job_clock
 from kvorum_client.database import AsyncTransaction  # noqa: TC001 - a task's signature
-from kvorum_client.recipes import jobs
 from kvorum_client.tasks import current_job
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE
 
@@ -58,7 +58,7 @@ class Joins:
         assert job is not None
         if job.results != expected:
             self._wrong.append(f"job {job.id} got the results {job.results}, not {expected}")
-        if job.attempts == 1 and job.id not in self._begun and jobs.wall() > (job.expires_at or jobs.wall()):
+        if job.attempts == 1 and job.id not in self._begun and job_clock.wall() > (job.expires_at or job_clock.wall()):
             self._wrong.append(f"job {job.id} began after it had expired")
         self._begun.add(job.id)
         beat_s = self._groups.beat_s

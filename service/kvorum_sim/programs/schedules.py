@@ -13,7 +13,7 @@ import random
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks import ScheduleNotFoundError, Tasks
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE
 from kvorum_sim.programs.workers import DRAIN_S
@@ -51,8 +51,8 @@ class ScheduleChanges:
                     task = app.tasks["free"].using(queue=chance.choice("ab"), meta=meta)
                     await app.aset_schedule(name, task, every=chance.choice(INTERVALS_S), args=[number], overlap=True)
             await asyncio.sleep(chance.uniform(0, 2))
-        stopped_at = jobs.wall()
-        while jobs.wall() < stopped_at + DRAIN_S / 2:
+        stopped_at = job_clock.wall()
+        while job_clock.wall() < stopped_at + DRAIN_S / 2:
             with contextlib.suppress(KvorumError):
                 if all((each.next_at or stopped_at) >= stopped_at for each in await app.alist_schedules()):
                     for name in NAMES:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum.core.ids import NodeId
-    from kvorum_client.database._aio.aio import AsyncDatabase
+    from kvorum_client.database.aio import AsyncDatabase
     from kvorum_sim.model import Reference
     from kvorum_sim.process import Process
     from kvorum_sim.world import World

@@ -16,8 +16,8 @@ from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
 from kvorum_client import KvorumError
+from kvorum_client._jobs import job_clock
 from kvorum_client.database import AsyncTransaction  # noqa: TC001 - a task's signature
-from kvorum_client.recipes import jobs
 from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job
 from kvorum_client.tasks._attempt import running
 from kvorum_client.tasks._parent import engine
@@ -128,8 +128,8 @@ class TaskWorkers:
             patch.object(engine, "holder_name", lambda: "a simulated program"),
             patch.object(running, "describe", repr),
             patch.object(stored_schedules, "SKEW_S", 5.0),  # a history waits for the end of every TTL
-            patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
-            patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
+            patch.object(job_clock, "wall", lambda: EPOCH + self._world.now()),
+            patch.object(job_clock, "new_id", lambda: f"{next(self._ids):08}"),
         ):
             await asyncio.gather(self._produce(), *map(self._work, range(WORKERS)))
         await self._producer.connection.db.close()

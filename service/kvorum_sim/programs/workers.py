@@ -15,13 +15,14 @@ from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
 from kvorum_client import KvorumError
-from kvorum_client.recipes import jobs, taker
-from kvorum_client.recipes.queue import AsyncQueue
-from kvorum_client.recipes.schedule import AsyncSchedule
+from kvorum_client._jobs import job_clock
+from kvorum_client.queues import jobs, taker
+from kvorum_client.queues.aio import AsyncQueue
+from kvorum_client.queues.schedule import AsyncSchedule
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database, versions
 
 if TYPE_CHECKING:
-    from kvorum_client.database._aio.aio import AsyncTransaction
+    from kvorum_client.database.aio import AsyncTransaction
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World
 
@@ -73,10 +74,10 @@ class Workers:
         """Run all programs until `finish`."""
         with (
             patch.object(taker, "holder_name", lambda: "a simulated program"),
-            patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
+            patch.object(job_clock, "wall", lambda: EPOCH + self._world.now()),
             # A traceback holds the path of the clone, so a history would differ from one machine to the next.
             patch.object(jobs, "describe", lambda error: error if isinstance(error, str) else repr(error)),
-            patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
+            patch.object(job_clock, "new_id", lambda: f"{next(self._ids):08}"),
         ):
             cron = f"*/{EVERY_S} * * * * *"
             self._schedules = [AsyncSchedule(each, "due", cron, catch_up=100) for each in self._replicas]

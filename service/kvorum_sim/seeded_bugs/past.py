@@ -161,7 +161,7 @@ BUGS: Final = (
         "A call of kvorum_client that knows no leader waits for status calls after its own time is over.",
         (
             Edit(
-                "kvorum_client._topology.leader:LeaderTracker._await_target",
+                "kvorum_client._monitor.leader:LeaderTracker._await_target",
                 (("timeout(max(0.0, deadline.remaining))", "timeout(None)"),),
             ),
         ),

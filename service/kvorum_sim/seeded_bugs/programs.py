@@ -6,8 +6,8 @@ from typing import Final
 
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
-_LOCK: Final = "kvorum_client.database._aio.leases:AsyncLock"
-_PLACE: Final = "kvorum_client.database._aio.place:Place"
+_LOCK: Final = "kvorum_client.database.locks.aio:AsyncLock"
+_PLACE: Final = "kvorum_client.database.locks.place:Place"
 _IS_CURRENT: Final = "consensus.expiry.timekeeper:Timekeeper.is_current"
 
 BUGS: Final = (
@@ -36,7 +36,7 @@ BUGS: Final = (
         "lost lock claims to know the outcome",
         0,
         "The error that ends a block says that nothing was written, while a commit is under way.",
-        (Edit("kvorum_client.database._aio.renewal:_lost", (("problem.outcome_known = False", "pass"),)),),
+        (Edit("kvorum_client.database.locks.renewal:_lost", (("problem.outcome_known = False", "pass"),)),),
         kinds=("lost majority",),
     ),
     Bug(

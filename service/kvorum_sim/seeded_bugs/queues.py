@@ -6,8 +6,8 @@ from typing import Final
 
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit
 
-_JOBS: Final = "kvorum_client.recipes.jobs:Jobs"
-_WORKER: Final = "kvorum_client.recipes.worker:Worker"
+_JOBS: Final = "kvorum_client.queues.jobs:Jobs"
+_WORKER: Final = "kvorum_client.queues.worker:Worker"
 
 BUGS: Final = (
     Bug(
@@ -46,14 +46,14 @@ BUGS: Final = (
         "job fails without its writes",
         0,
         "A failure that was given a transaction commits alone.",
-        (Edit("kvorum_client.recipes.queue:AsyncQueue.fail", (("handled = claim", "tr, handled = None, claim"),)),),
+        (Edit("kvorum_client.queues.aio:AsyncQueue.fail", (("handled = claim", "tr, handled = None, claim"),)),),
         kinds=("downtime",),
     ),
     Bug(
         "each replica puts the due job",
         0,
         "A schedule's transaction does not depend on the latest due time.",
-        (Edit("kvorum_client.recipes.schedule:AsyncSchedule._put_due", (("tr.get(", "tr.snapshot.get("),)),),
+        (Edit("kvorum_client.queues.schedule:AsyncSchedule._put_due", (("tr.get(", "tr.snapshot.get("),)),),
         kinds=("downtime",),
     ),
 )

@@ -65,8 +65,8 @@ BUGS: Final = (
         "It never asks who the members are, and waits for ever once all nodes it was given have been replaced.",
         (
             Edit("kvorum_client._calls.watch:WatchCalls.ask", (("self._caller.nodes.keep_up()", "pass"),)),
-            Edit("kvorum_client._topology.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
-            Edit("kvorum_client._core.topology:Topology._members_due", (("self._names_nodes or ", ""),)),
+            Edit("kvorum_client._monitor.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
+            Edit("kvorum_client._nodes.topology:Topology._members_due", (("self._names_nodes or ", ""),)),
         ),
         tests=("../../client/tests/test_client_watch.py",),
     ),

@@ -13,8 +13,8 @@ from typing import Final
 
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
-_QUORUM: Final = "cluster._witnesses:are_a_quorum"
-_SPARE: Final = "cluster._witnesses:Witnesses.spare_the_round"
+_QUORUM: Final = "cluster.witnesses:are_a_quorum"
+_SPARE: Final = "cluster.witnesses:Witnesses.spare_the_round"
 _REPEATS: Final = "kvorum_client._calls.witnesses:repeats_mark"
 _CONFIRMS: Final = "kvorum_client._calls.witnesses:Round.confirms"
 _CALLER: Final = "kvorum_client._calls.direct:DirectCaller"
@@ -64,7 +64,7 @@ BUGS: Final = (
         89,
         "A follower on an older copy gives a mark, and the leader counts it although it knows of the copy.",
         (
-            edit("cluster._witnesses:Witnesses.own_mark", (" or standing.doubted", "")),
+            edit("cluster.witnesses:Witnesses.own_mark", (" or standing.doubted", "")),
             edit("cluster.peers:Peers._position_received", ("peer in self.promises.doubted", "False")),
         ),
         kinds=("copied witness",),

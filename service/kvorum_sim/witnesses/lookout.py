@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
-from kvorum.cluster._witnesses import Witnesses
+from kvorum.cluster.witnesses import Witnesses
 from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._connections.line import Line
 from kvorum_sim.probes import Probe

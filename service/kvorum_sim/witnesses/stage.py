@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 from kvorum.cluster.changes import Action, Change
 from kvorum.core.machine import TransferAsked
-from kvorum_client._core import witnesses as choosing
+from kvorum_client._nodes import witnesses as choosing
 from kvorum_sim.witnesses.callers import STORE_READS, Caller, store
 from kvorum_sim.world import seat
 
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence
 
     from kvorum.core.ids import NodeId
-    from kvorum_client._core.topology import Topology
+    from kvorum_client._nodes.topology import Topology
     from kvorum_sim.cache.programs import Record
     from kvorum_sim.process import Process
 

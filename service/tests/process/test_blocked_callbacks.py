@@ -15,7 +15,7 @@ import pytest
 
 import kvorum
 from kvorum.testing import find_free_ports
-from kvorum_client.database._aio.codecs import JsonCodec
+from kvorum_client.database.values.codecs import JsonCodec
 from tests.process import shops
 from tests.process.shops import WAIT_S, until
 from tests.support.fork_server import KVORUM, kvorum_with, spawn
@@ -36,7 +36,7 @@ GATES = """
 """
 CALLBACKS = """
     import warnings
-    from kvorum_client.database._aio.codecs import JsonCodec
+    from kvorum_client.database.values.codecs import JsonCodec
     class Codec(JsonCodec):
         def encode(self, value): return gate("codec") or warnings.warn("odd") or super().encode(value)
     class Handler(logging.Handler):

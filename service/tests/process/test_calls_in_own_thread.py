@@ -16,8 +16,8 @@ import pytest
 
 import kvorum
 from kvorum_client._connections import line
-from kvorum_client._topology.leader import LeaderTracker
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client._monitor.leader import LeaderTracker
+from kvorum_client.database.opening.loop_thread import loop_thread
 from tests.support.certificates import Authority
 from tests.support.harness import Cluster, shared
 
@@ -92,7 +92,7 @@ def node(authority, tmp_path_factory):
 def served(request, node, authority, tmp_path, monkeypatch):
     """A link that is the only way to the node, and the URL of an empty subspace behind that link."""
     monkeypatch.setattr(LeaderTracker, "take_spares", lambda *_: None)
-    monkeypatch.setattr("kvorum_client._core.address.REDIALS_MAX", 0)  # a busy machine must not add connections
+    monkeypatch.setattr("kvorum_client._nodes.address.REDIALS_MAX", 0)  # a busy machine must not add connections
     with contextlib.closing(Link(node.port)) as link:
         options = f"?ca_file={authority.file}" if request.param == "kvorums" else ""
         yield link, f"{request.param}://{link.endpoint}/{tmp_path.name}{options}"
@@ -164,7 +164,7 @@ def test_write_after_a_hang_up_is_known_not_to_be_done(served, monkeypatch):
         for _ in range(5):
             db.set("k", 1)
         link.close()
-        (pool,) = db.db.client._caller.nodes.pools.values()
+        (pool,) = db.db.client.caller.nodes.pools.values()
         while not all(each.lent or each.retired for each in [*pool._connections]):
             time.sleep(0.01)  # the loop notices the end of those that it has
         with pytest.raises(kvorum.UnavailableError):
@@ -245,11 +245,11 @@ def test_embedded_get_needs_no_other_thread(tmp_path):
             db.set("k", value)
             assert db.get("k", "missing") == value
         db.delete("k")
-        sent = db.db.client._caller.nodes.heard_at
+        sent = db.db.client.caller.nodes.heard_at
         asked = 0
         for _ in range(200):
             assert db.get("k", "missing") == "missing"
-            asked += sent != (sent := db.db.client._caller.nodes.heard_at)
+            asked += sent != (sent := db.db.client.caller.nodes.heard_at)
         assert asked < 100
         with pytest.raises(kvorum.InvalidRequestError):
             db.get("k" * 20_000)

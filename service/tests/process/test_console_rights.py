@@ -12,8 +12,8 @@ import kvorum
 from kvorum.console import api, web
 from kvorum_client import KvorumClient, Token
 from kvorum_client._api.inspection import Inspector
-from kvorum_client.recipes.jobs import QUEUES
-from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.queues.aio import AsyncQueue
+from kvorum_client.queues.jobs import QUEUES
 from tests.process.console_page import NEW, Page, command, folder, key, names, started, user
 from tests.support.certificates import Authority
 from tests.support.harness import says

@@ -325,9 +325,9 @@ def test_waiter_that_a_signal_ends_leaves_the_queue(server):
     """Else its place would hold up those behind it until its lease is over."""
     program = """
 import signal, sys, kvorum
-from kvorum_client.database._blocking import blocking
-from kvorum_client.database._aio import leases
-blocking.LEAVE_S = leases.LEAVE_S = 60  # the machine may be slow
+from kvorum_client.database import blocking
+from kvorum_client.database.locks import aio
+blocking.LEAVE_S = aio.LEAVE_S = 60  # the machine may be slow
 signal.signal(signal.SIGALRM, lambda *_: sys.exit())
 class Alarm(kvorum.Observer):
     def call_begun(self, method, family):

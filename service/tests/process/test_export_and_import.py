@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 import kvorum
 from kvorum.export.lines import LineError, Reader, line_of
 from kvorum_client._api.past import UNKNOWN
-from kvorum_client.database._aio.codecs import JsonCodec
+from kvorum_client.database.values.codecs import JsonCodec
 from kvorum_client.tuples import pack
 from tests.support.harness import kvorum as command
 

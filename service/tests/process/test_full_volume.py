@@ -15,7 +15,7 @@ import kvorum
 from kvorum.config.settings import Cluster, Expiry, Mvcc
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.storage.rocksdict_engine import RocksdictEngine
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from tests.releases.released import FIFTH, output
 from tests.support.harness import DEFAULT_SEGMENTS, says
 from tests.support.harness import kvorum as command
@@ -217,10 +217,10 @@ async def test_reads_go_on_after_a_write_that_cannot_be_fenced(volume):
             while True:
                 await asyncio.wait_for(db.delete_many([(number, "x" * 1000) for number in range(100)]), 2)
         assert await db.get("k") == b"1"
-        assert db.client._caller._fence.abandoned
+        assert db.client.caller.fence.abandoned
         filler.unlink()
         await db.set("k", b"2")
-        assert not db.client._caller._fence.abandoned
+        assert not db.client.caller.fence.abandoned
 
 
 @pytest.mark.extended

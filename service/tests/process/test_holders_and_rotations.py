@@ -97,7 +97,7 @@ async def test_new_connection_shows_the_new_token(shop, monkeypatch):
         await db.set("k", 1)
         shop.file.write_text(new_token := await shop.new_token())
         monkeypatch.setattr(Connection, "_show", note_and_show)
-        await db.client._caller._hang_up()
+        await db.client.caller._hang_up()
 
         assert await db.get("k") == 1
     assert first_tokens == {new_token.strip()}

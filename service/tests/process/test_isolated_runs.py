@@ -89,7 +89,7 @@ def test_asking_for_the_real_one():
 """
 EAGER = """
 import freezegun, pytest
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 from program import *
 
 @pytest.fixture(autouse=True)
@@ -135,7 +135,7 @@ def test_workflows_and_schedules():
     assert ran == ["part", "sum", "nightly"]
 
 def test_jobs_that_do_not_end_fail_only_their_own_call(monkeypatch):
-    monkeypatch.setitem(_at_once.EagerWorker.run.__kwdefaults__, "most", 5)
+    monkeypatch.setitem(at_once.EagerWorker.run.__kwdefaults__, "most", 5)
     with pytest.raises(RuntimeError, match="do not end"):
         for_ever.enqueue()
     assert note.enqueue("next").result(0) == "next"

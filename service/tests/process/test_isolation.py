@@ -111,7 +111,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     local = await last.call(get(b"k", "local"))
     await eventually(lambda: _knows_no_leader(last), "it has noticed that nobody leads")
     # kvorum_client says what is wrong, early and at the end, while another write waits.
-    monkeypatch.setattr("kvorum_client._core.survey.HEARD_MS", 500)  # else only the call's last look may see it
+    monkeypatch.setattr("kvorum_client._nodes.survey.HEARD_MS", 500)  # else only the call's last look may see it
     told: list[str] = []
     everybody = [node.endpoint for node in cluster.nodes]
     async with KvorumClient(everybody, timeout_s=LEADER_WAIT_S, on_wait=told.append) as client:

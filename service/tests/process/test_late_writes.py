@@ -14,7 +14,7 @@ import pytest
 import kvorum
 from kvorum_client import ClientClosedError, KvorumClient
 from kvorum_client._calls import fence
-from kvorum_client._topology.leader import LeaderTracker
+from kvorum_client._monitor.leader import LeaderTracker
 from tests.releases.released import PREVIOUS
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import eventually
@@ -280,7 +280,7 @@ async def test_only_writes_and_linearizable_reads_wait_for_the_fence(delay):
         await client.renew_lease(lease)
         for options in ({"consistency": "local"}, {"consistency": "leader"}, {"max_age_s": 1}):
             assert await client.get(b"waits", **options) == b"first"
-        assert client._caller._fence.abandoned
+        assert client.caller.fence.abandoned
         assert b"unsent" not in delay.passed + b"".join(delay.kept.values())
 
 
@@ -293,7 +293,7 @@ async def test_call_outlasts_a_fence_that_fails(delay, monkeypatch):
         delay.words.append(FENCE)
         with pytest.raises(kvorum.UnavailableError):
             await client.get(b"patient", timeout_s=0.01)
-        failing = client._caller._fence._under_way
+        failing = client.caller.fence._under_way
         patient = asyncio.create_task(client.get(b"patient", timeout_s=PATIENCE_S))
         assert await failing is not None
         delay.words.remove(FENCE)

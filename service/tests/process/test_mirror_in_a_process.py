@@ -21,8 +21,8 @@ from tests.support.waiting import eventually, until
 FORKS = """
 import asyncio, gc, os, signal, sys, time, kvorum
 from concurrent.futures import ThreadPoolExecutor
-from kvorum_client.database._aio import mirror_feed
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client.database.watches import mirror_feed
+from kvorum_client.database.opening.loop_thread import loop_thread
 
 def in_child(work):
     if not (pid := os.fork()):

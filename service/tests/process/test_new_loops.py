@@ -84,10 +84,10 @@ def test_write_that_its_loop_has_cut_off_is_fenced_on_the_next(url):
 
     async def go_on():
         async with db:
-            db.client._caller.bind(asyncio.get_running_loop())
-            assert db.client._caller._fence.abandoned
+            db.client.caller.bind(asyncio.get_running_loop())
+            assert db.client.caller.fence.abandoned
             await db.set("state", "new")
-            assert (await db.get("state"), db.client._caller._fence.abandoned) == ("new", {})
+            assert (await db.get("state"), db.client.caller.fence.abandoned) == ("new", {})
 
     asyncio.run(cut_off())
     asyncio.run(go_on())

@@ -62,7 +62,7 @@ class Program:
 
     async def hears_of(self, endpoint: str) -> None:
         """Wait until its client, which asks for the members every five seconds, knows this one."""
-        nodes = self._db.db.client._caller.nodes
+        nodes = self._db.db.client.caller.nodes
 
         async def known() -> bool:
             return endpoint in nodes.topology.members.values() or endpoint in nodes.pools

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import KvorumClient, QuotaExceededError
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from tests.support.waiting import eventually
 from tests.support.wire import delete_key, set_key
 

@@ -54,7 +54,7 @@ async def test_blocking_watch_outlasts_a_restart_and_notices_a_revert_and_an_emp
     async with KvorumClient([node.endpoint], timeout_s=60) as client:
         for damaged in ("z" * 48, "ab"):
             with pytest.raises(InvalidRequestError, match="pass it on unchanged"):
-                await client._caller.call("watch", watch_request([WatchRange(b"", None)], 0, 0, history=damaged))
+                await client.caller.call("watch", watch_request([WatchRange(b"", None)], 0, 0, history=damaged))
 
 
 WATCHER = """

@@ -11,7 +11,7 @@ from unittest.mock import patch
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from tests.process.console_page import started
 from tests.support import harness
 from tests.support.waiting import eventually
@@ -40,7 +40,7 @@ async def test_late_schedule_among_many_is_exported_found_and_paused(make_cluste
     async with kvorum.connect_async(f"kvorum://{node.endpoint}?timeout=60") as db:
         app = kvorum.Tasks(db)
         await db.run(fill)
-        with patch.object(jobs, "wall", lambda: time.time() - 1000):
+        with patch.object(job_clock, "wall", lambda: time.time() - 1000):
             await app.aset_schedule("stuck", app.named("report"), every=60)
         await eventually(lambda: exported(late=True), "one series, which is late", pause=0.1)
         assert [each["name"] for each in json.loads(await run("list", "--late", "--output", "json"))] == ["stuck"]

@@ -13,7 +13,7 @@ SIGNAL_THE_LOOP_SOON = """
 import signal
 
 import kvorum
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client.database.opening.loop_thread import loop_thread
 
 
 def signal_the_loop_soon():

@@ -33,7 +33,7 @@ structlog.get_logger().info("taking a backup")
 print("goes on", flush=True)
 """
 STEPS = """
-from kvorum.app._signals import NEAR_LOOKS, take_signals
+from kvorum.app.signals import NEAR_LOOKS, take_signals
 def nohup(): signal.signal(signal.SIGHUP, signal.SIG_IGN)
 def start(): take_signals()
 def hup(): signal.raise_signal(signal.SIGHUP)

@@ -7,8 +7,8 @@ import threading
 import pytest
 
 import kvorum
-from kvorum_client.database._aio import standby
-from kvorum_client.database._blocking.loop_thread import LoopThread, loop_thread
+from kvorum_client.database.locks import standby
+from kvorum_client.database.opening.loop_thread import LoopThread, loop_thread
 from kvorum_client.toolkit import Bridge
 from tests.process.shops import WAIT_S, until
 from tests.support.patience import PatientCluster
@@ -52,7 +52,7 @@ def test_standby_knows_the_members_and_tells_of_a_lease_that_is_gone(tmp_path):
         with kvorum.connect(f"kvorum://{given.endpoint}?timeout={WAIT_S}") as db:
             client = Bridge(db).db.client
             db.set("k", 1)
-            until(lambda: db.get("k") and len(client._caller.nodes.topology.members) == 3)
+            until(lambda: db.get("k") and len(client.caller.nodes.topology.members) == 3)
             given.kill()
             with pytest.raises(kvorum.LeaseLostError), db.lease(600) as lease:  # noqa: PT012
                 kept, spare = lease._holding._lease, loop_thread().standby

@@ -6,11 +6,10 @@ import json
 from pathlib import Path
 from unittest.mock import patch
 
-from kvorum_client.tasks.store import FORMAT
-
 import kvorum
-from kvorum_client.recipes import jobs
-from kvorum_client.tasks import steps
+from kvorum_client._jobs import job_clock
+from kvorum_client.tasks._stored import steps
+from kvorum_client.tasks._stored.store import FORMAT
 from kvorum_client.tasks.eager import EagerWorker
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
@@ -39,13 +38,13 @@ def write(db):
         record = await store.record(tr, running.id)
         store.move(tr, [(record, claimed := steps.claimed(record, limited.options, "worker", 1))])
         tr.set(steps.slot_key(store, claimed), b"true")
-        about = {"name": "host:1", "queues": ["default"], "slots": 1, "started_at": jobs.wall()}
+        about = {"name": "host:1", "queues": ["default"], "slots": 1, "started_at": job_clock.wall()}
         steps.sign(store, tr, "worker", await client.grant_lease(600), about)
         await app.schedules["hourly"].tick(store, tr)
 
     with (
-        patch.object(jobs, "wall", lambda: 1_700_000_000.5),
-        patch.object(jobs, "new_id", lambda: next(ids)),
+        patch.object(job_clock, "wall", lambda: 1_700_000_000.5),
+        patch.object(job_clock, "new_id", lambda: next(ids)),
         patch("kvorum_client.tasks.running.describe", lambda _: "KeyError"),
     ):
         echo.enqueue(LARGE)

@@ -10,8 +10,8 @@ import structlog
 
 from kvorum.core.damage import Fault, Finding
 from kvorum.integrity.mark import decode_mark
-from kvorum.storage._peer_notes import PeerNotesFile
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.peer_notes import PeerNotesFile
 from tests.releases.old_data import command
 from tests.releases.released import EARLIER
 from tests.releases.write_findings import GROUPS, LOST, ODD, REBUILT, UNREADABLE, store_of

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs, rate_limiter, subscription
+from kvorum_client._jobs import job_clock
+from kvorum_client.recipes import rate_limiter, subscription
 from tests.releases import shop
 from tests.releases.old_data import command, keeping_ttls
 from tests.releases.released import EARLIER, FIXTURES, NINTH
@@ -48,7 +49,7 @@ async def is_worked_off(db, expected: dict, monkeypatch) -> None:
     async with shop.orders(db) as queue:
         assert [await queue.put("again", key=key) for key in ("done", "dead", "waiting")] == [None] * 3
         with monkeypatch.context() as patch:
-            patch.setattr(jobs, "wall", lambda: written_at(expected))
+            patch.setattr(job_clock, "wall", lambda: written_at(expected))
             due = await taken(queue, 3)
         assert due == [
             ("running", 2, "its worker died, or lost the cluster"),

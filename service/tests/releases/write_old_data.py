@@ -42,8 +42,8 @@ del sys.argv[0]
 NODE_TWO_YEARS_AGO = f"""
 import contextlib, time
 with contextlib.suppress(ImportError):
-    import kvorum_idl._clock
-    kvorum_idl._clock._time_ns = lambda: time.time_ns()
+    import kvorum_idl.clock
+    kvorum_idl.clock._time_ns = lambda: time.time_ns()
 {TWO_YEARS_AGO}"""
 """
 From 0.7.0 on, no patch of `time` reaches a node's clock. The node of a `file:` database keeps the true date: a process

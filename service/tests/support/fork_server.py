@@ -201,7 +201,7 @@ def _wait_longer_for_statuses():
 
     def patient_client(*arguments, **options):
         client = usual_client(*arguments, **options)
-        client._caller.settings = dataclasses.replace(client._caller.settings, status_timeout_s=STATUS_S)
+        client.caller.settings = dataclasses.replace(client.caller.settings, status_timeout_s=STATUS_S)
         return client
 
     nodes.KvorumClient = patient_client

@@ -8,10 +8,10 @@ from tests.support.waiting import PATIENCE_S
 
 LIMITS = [
     "kvorum_client._base.log_thread.PATIENCE_S",  # until a line is in caplog
-    "kvorum_client.database._aio.leases.ASK_S",  # until a lock with a short timeout has an answer
-    "kvorum_client.database._aio.leases.LEAVE_S",  # until a waiter has left a lock's queue
-    "kvorum_client.database._blocking.loop_thread.CANCEL_S",  # until an interrupted call is cancelled
-    "kvorum_client.recipes.taker.LEAVE_S",  # until a worker has put its jobs back
+    "kvorum_client.database.locks.aio.ASK_S",  # until a lock with a short timeout has an answer
+    "kvorum_client.database.locks.aio.LEAVE_S",  # until a waiter has left a lock's queue
+    "kvorum_client.database.opening.loop_thread.CANCEL_S",  # until an interrupted call is cancelled
+    "kvorum_client.queues.taker.LEAVE_S",  # until a worker has put its jobs back
 ]
 
 

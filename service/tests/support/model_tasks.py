@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 
 import kvorum
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._parent import engine, slots
 from kvorum_client.tasks._processes import children, link
 
@@ -21,7 +21,7 @@ if "MODEL_BUGS" in os.environ:  # a worker
     vars(children).update(CANCEL_S=0.5, SUSPECT_S=0.5)
     link.BEGIN_S = 0.5
     if "CLOCK_ERROR_S" in os.environ:
-        jobs.wall = lambda: time.time() + float(os.environ["CLOCK_ERROR_S"])
+        job_clock.wall = lambda: time.time() + float(os.environ["CLOCK_ERROR_S"])
         children.CANCEL_S = engine.LEAVE_S = 60
         slots.AHEAD_MAX = 0  # a job that was claimed ahead may go back, and be overtaken
     seeded = contextlib.ExitStack()

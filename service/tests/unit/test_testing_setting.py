@@ -7,7 +7,7 @@ import pytest
 from _pytest.config import get_config
 
 from kvorum.testing import pytest_plugin
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 
 INI, TOML = "kvorum_tests = isolated", 'kvorum_tests = "isolated"'
 PYPROJECT = {"pyproject.toml": f"[tool.pytest.ini_options]\n{TOML}"}
@@ -67,7 +67,7 @@ def test_setting_is_followed_or_told_of(files, arguments, is_isolated, notice, t
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text(text, encoding="utf-8")
     isolations, lines = [], []
-    monkeypatch.setattr(_at_once, "isolate", lambda **how: isolations.append(how))  # it cannot be undone
+    monkeypatch.setattr(at_once, "isolate", lambda **how: isolations.append(how))  # it cannot be undone
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     monkeypatch.delenv("PYTEST_ADDOPTS", raising=False)
     monkeypatch.chdir(tmp_path)

@@ -16,9 +16,10 @@ from kombu.exceptions import OperationalError
 
 import kvorum
 from kvorum_client import HistoryGoneError, OutcomeUnknownError, Transaction, Watch
-from kvorum_client._toolkit import Reserved
-from kvorum_client.celery import _line, _moved, _publishing, _stored, _urls
-from kvorum_client.celery._stored import Store
+from kvorum_client._base.reserve import Reserved
+from kvorum_client.celery import _line, _moved, _publishing, _urls
+from kvorum_client.celery import stored as celery_stored
+from kvorum_client.celery.stored import Store
 
 
 def until(look, what):
@@ -76,7 +77,7 @@ def counts(connection, name="q"):
 
 
 def line(url, name="q"):
-    return [key[-1] for key in _urls.database(url).keys(("queue", name, _stored.LINE))]
+    return [key[-1] for key in _urls.database(url).keys(("queue", name, celery_stored.LINE))]
 
 
 def die(connection):
@@ -240,7 +241,7 @@ def test_consumers_that_stand_still_are_passed_over(connect, url, frozen):
     """Their leases last."""
     db, connection = _urls.database(url), connect()
     for number in range(frozen):
-        db.set(("queue", "q", _stored.LINE, number, "frozen"), b"")
+        db.set(("queue", "q", celery_stored.LINE, number, "frozen"), b"")
     got = consume(connection, "q")
     listen(connection)
     until(lambda: len(line(url)) == frozen + 1, "place")
@@ -274,10 +275,10 @@ def test_a_killer_is_set_aside_without_its_neighbours(connect, monkeypatch, capl
     operator = connect()
     send(operator, "q", "countdown", headers={"eta": "2999-01-01T00:00:00+00:00"})
     send(operator, "q", "killer", "neighbour", headers={"task": "jobs.it"})
-    for death in range(1, _stored.DEATHS_MAX + 1):
+    for death in range(1, celery_stored.DEATHS_MAX + 1):
         consumer = connect()
         got = consume(consumer, "q", prefetch=4)
-        drain(consumer, got, 3 if death <= _stored.SUSPECT else 2)
+        drain(consumer, got, 3 if death <= celery_stored.SUSPECT else 2)
         listen(consumer)
         die(consumer)
         assert take(operator, "other") is None  # now it is a consumer, and looks after the dead
@@ -294,17 +295,17 @@ def test_a_killer_is_set_aside_without_its_neighbours(connect, monkeypatch, capl
 def rewrite_waiting(url, change):
     """Replace each waiting entry of the queue q by what ``change`` makes of it."""
     db = _urls.database(url)
-    for key, value in [*db.items(("queue", "q", _stored.READY))]:
-        entry = change(_stored.entry_of((key[1], *key[3:]), value))
+    for key, value in [*db.items(("queue", "q", celery_stored.READY))]:
+        entry = change(celery_stored.entry_of((key[1], *key[3:]), value))
         db.delete(key)
-        db.set(("queue", "q", _stored.READY, *entry.place[1:]), entry.value())
+        db.set(("queue", "q", celery_stored.READY, *entry.place[1:]), entry.value())
 
 
 def test_a_suspect_holds_up_only_other_suspects(connect, url, caplog):
     """However many of them stand before a fresh message."""
     connection = connect()
     send(connection, "q", *range(12), headers={"task": "jobs.it"})
-    rewrite_waiting(url, lambda entry: entry._replace(deaths=_stored.SUSPECT))
+    rewrite_waiting(url, lambda entry: entry._replace(deaths=celery_stored.SUSPECT))
     send(connection, "q", "fresh")
     got = consume(connection, "q", prefetch=3)
     assert drain(connection, got, 2) == [0, "fresh"]
@@ -324,10 +325,12 @@ def test_moved_messages_stay_before_new_ones(connect, url, monkeypatch):
 
     def younger(entry):
         queue, priority, stamp = entry.place
-        return entry._replace(place=(queue, priority, _stored.stamp_of(int.from_bytes(stamp.transaction) + 10**12)))
+        return entry._replace(
+            place=(queue, priority, celery_stored.stamp_of(int.from_bytes(stamp.transaction) + 10**12))
+        )
 
     rewrite_waiting(url, younger)
-    (held, held_entry), (dead, dead_entry), *_ = db.items(("queue", "q", _stored.READY))
+    (held, held_entry), (dead, dead_entry), *_ = db.items(("queue", "q", celery_stored.READY))
     for key in held, dead:
         db.delete(key)
     db.set(("held", "gone", False, "q", *held[3:]), held_entry)
@@ -410,7 +413,7 @@ def test_a_blocked_loop_costs_no_lease(connect):
 def test_closing_counts_as_no_death(connect):
     """However many deploys a message sits through."""
     send(connect(), "q", "a")
-    for _ in range(_stored.DEATHS_MAX + 1):
+    for _ in range(celery_stored.DEATHS_MAX + 1):
         with connect() as connection:
             assert take(connection).payload == "a"
 
@@ -464,7 +467,7 @@ def test_a_claim_without_an_answer_is_delivered_once(connect, monkeypatch, appli
     send(connection, "q", "a")
 
     async def unanswered(tr):
-        if lost or not any(b"held" in each.key for each in tr._operations):
+        if lost or not any(b"held" in each.key for each in tr.operations):
             return await commit(tr)
         lost.append(applied and await commit(tr))
         raise OutcomeUnknownError("no answer")  # noqa: EM101, TRY003
@@ -509,10 +512,10 @@ def test_a_publish_without_an_answer_is_not_repeated(connect, monkeypatch):
 
 def test_once_drops_a_repeated_task(connect):
     """The back end sets it for a chord's callback."""
-    connection, token = connect(), _stored.once.set("chord")
+    connection, token = connect(), celery_stored.once.set("chord")
     for task_id in "aab":
         send(connection, "q", task_id, correlation_id=task_id)
-    _stored.once.reset(token)
+    celery_stored.once.reset(token)
     assert counts(connection) == (2, 0, 0)
 
 
@@ -540,7 +543,7 @@ def test_an_unreadable_message_costs_only_itself(connect, url, caplog):
     """A damaged body, a missing one and a damaged entry are set aside, and can be dropped."""
     connection, db = connect(), _urls.database(url)
     send(connection, "q", *range(4))
-    entries = [(key, _stored.entry_of((), value)) for key, value in db.items(("queue", "q", _stored.READY))]
+    entries = [(key, celery_stored.entry_of((), value)) for key, value in db.items(("queue", "q", celery_stored.READY))]
     db.set(("body", entries[0][1].id), b'{"properties": 7}')
     db.delete(("body", entries[1][1].id))
     db.set(entries[2][0], b"\xff")

@@ -10,7 +10,7 @@ from celery.app.task import Context
 from typer.testing import CliRunner
 
 from kvorum.cli.commands import app as command
-from kvorum_client.celery import _old_results
+from kvorum_client.celery import old_results
 
 
 def purge(url, *arguments, code=0):
@@ -32,7 +32,7 @@ def backend(url, **settings):
 )
 def test_only_old_results_of_ended_tasks_go(url, settings, monkeypatch):
     """A date in a task's own value does not make its result old."""
-    monkeypatch.setattr(_old_results, "PAGE", 2)
+    monkeypatch.setattr(old_results, "PAGE", 2)
     results, now = backend(url, **settings), time.time()
     for name in ("a", "b", "c"):
         results.mark_as_done(name, name)

@@ -13,7 +13,7 @@ from kombu.exceptions import OperationalError
 
 from kvorum.testing import wait_for
 from kvorum_client.celery import _urls
-from kvorum_client.celery._stored import READY, Store, entry_of
+from kvorum_client.celery.stored import READY, Store, entry_of
 
 MORE = """
 import sys
@@ -237,14 +237,15 @@ def test_a_soft_time_limit_ends_the_wait_of_a_task_but_not_of_its_chain(site):
         import jobs
         from celery.contrib.testing.worker import start_worker
         from celery.exceptions import SoftTimeLimitExceeded
-        from kvorum_client.celery import _insides, _stored
-        put, struck = _stored.Store.put, set()
+        from kvorum_client.celery import stored
+        from kvorum_client.celery import _insides
+        put, struck = stored.Store.put, set()
         def late(store, entry, body):
             if entry.task == "jobs.mark" and entry.task_id not in struck:
                 struck.add(entry.task_id)
                 raise SoftTimeLimitExceeded
             put(store, entry, body)
-        _stored.Store.put = late
+        stored.Store.put = late
         @jobs.app.task
         def sender():
             jobs.mark.delay("sent")

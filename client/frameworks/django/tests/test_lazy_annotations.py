@@ -5,7 +5,7 @@ import functools
 import pytest
 
 import kvorum
-from kvorum_client.recipes.queue import must_take_two
+from kvorum_client.queues.aio import must_take_two
 
 evaluated = []
 

@@ -12,8 +12,8 @@ import math
 from datetime import timedelta
 from typing import Any, Final
 
-from kvorum_client._toolkit import hide_secrets
-from kvorum_idl._quantities import parse_duration, parse_size
+from kvorum_client._base.hiding import hide_secrets
+from kvorum_idl.quantities import parse_duration, parse_size
 
 _TRUE: Final = ("true", "t", "yes", "y", "on", "1")
 _FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from kvorum_client._toolkit import usage
+from kvorum_client._base import usage
 from kvorum_client.backends._base.session_keys import DJANGO_CACHE, DJANGO_ENGINE, FLASK_CACHE
 from kvorum_client.tuples import pack
 

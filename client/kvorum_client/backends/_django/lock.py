@@ -8,9 +8,9 @@ import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.backends.values import _ttl_until
-from kvorum_idl._clock import monotonic, wall
+from kvorum_idl.clock import monotonic, wall
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.extras import extra
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 with extra("django"):
     from django.core.signals import request_finished, request_started

@@ -6,7 +6,7 @@ import math
 from functools import partial
 from typing import Any, Final
 
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.backends._base.session_keys import DJANGO_ENGINE
 from kvorum_client.backends._django.requests import run_in_request
 from kvorum_client.backends.breaker import OUTAGE
@@ -14,7 +14,7 @@ from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Name, fitting
 from kvorum_client.database import UnavailableError
-from kvorum_idl._clock import monotonic, wall
+from kvorum_idl.clock import monotonic, wall
 
 with extra("django"):
     from django.conf import global_settings, settings

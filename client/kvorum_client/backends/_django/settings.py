@@ -9,7 +9,7 @@ from __future__ import annotations
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from kvorum_client._toolkit import hide_secrets
+from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.backends._base.settings import (
     budget,
     byte_budget,

@@ -8,7 +8,7 @@ import threading
 from collections import defaultdict, deque
 from typing import Final
 
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 BURST_MAX: Final = 1000
 """Messages that arrive together, as after a failover, count as one. So many may exceed the capacity."""

@@ -27,11 +27,13 @@ from kvorum_client import (
     Watch,
     WatchRange,
 )
-from kvorum_client._toolkit import PAUSE_S, PAUSE_S_MAX, Inspector, Outage, new_after, outlasted
+from kvorum_client._api.inspection import Inspector
+from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
+from kvorum_client._calls.watch import new_after
 from kvorum_client.backends._base.store_space import guess_space
 from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGoneError
 from kvorum_client.toolkit import WATCH_WAIT_S
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 T = TypeVar("T")
 Topic: TypeAlias = tuple[str, ...]

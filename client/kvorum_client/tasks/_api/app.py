@@ -12,12 +12,14 @@ from datetime import datetime
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
-from kvorum_client._toolkit import Step, check_dict_keys, refuses_plain_pickle
+from kvorum_client._base.pickling import refuses_plain_pickle
+from kvorum_client._jobs import job_clock
+from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
-from kvorum_client.recipes import jobs
+from kvorum_client.database.transactions.pending import Step
+from kvorum_client.database.values.codecs import check_dict_keys
 from kvorum_client.recipes.checks import must_be, signature
-from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
 from kvorum_client.tasks._api.hooks import Hooks, must_take, with_job
 from kvorum_client.tasks._api.naming import former_name_of, name_of
@@ -160,7 +162,7 @@ class Task(Generic[P, R]):
         self.check(args, kwargs)
         _must_hold_jobs(codec)
         using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
-        now = jobs.wall()
+        now = job_clock.wall()
         due = max(using.get("at", 0), now + using.get("delay", 0))
         fields = cast("Record", {name: using[name] for name in _STORED if name in using})
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
@@ -300,12 +302,12 @@ class Tasks(ScheduleCalls):
         """
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """A function that looks up an unregistered task by name. If it returns None, other workers get the jobs."""
-        self._hooks = Hooks(self.tasks)
-        self._former_names: dict[str, str] = {}
+        self.hooks = Hooks(self.tasks)
+        self.former_names: dict[str, str] = {}
         """The present name for each default name that an earlier release gave otherwise in this process."""
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
-        self._probe = jobs.new_id()
+        self._probe = job_clock.new_id()
         self._checked: weakref.WeakSet[object] = weakref.WeakSet()
 
     def __getstate__(self) -> dict[str, Any]:
@@ -321,12 +323,12 @@ class Tasks(ScheduleCalls):
         """The storage layer that reads and writes the jobs."""
         db, known = self.connection.db, self._store
         if known is None or known[0] is not db:
-            known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
+            known = self._store = db, Store(db.space, db.codec, self.hooks.stamp)
         return known[1]
 
     def _carried(self) -> Record:
         """The context and the trace that a new job takes along."""
-        return self._hooks.capture() | scopes.present_trace()
+        return self.hooks.capture() | scopes.present_trace()
 
     def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
         """
@@ -351,7 +353,7 @@ class Tasks(ScheduleCalls):
             return functools.partial(self._task, name=name, **options)
         task = self.task_class(self, function, name or name_of(function), rules)
         known = self.tasks.get(task.name)
-        if task.name in self._hooks.failures or (known is not None and not _is_reloaded(known.function, function)):
+        if task.name in self.hooks.failures or (known is not None and not _is_reloaded(known.function, function)):
             msg = f"there is a task {task.name!r} already: give one of them another name, as in task(name=...)"
             raise ValueError(msg)
         self.tasks[task.name] = task
@@ -362,7 +364,7 @@ class Tasks(ScheduleCalls):
     def _keep_former_name(self, function: Any, name: str) -> None:
         """A worker that was started like this process has run the jobs of that name, and goes on doing so."""
         if (former := former_name_of(function)) != name:
-            self._former_names[former] = name
+            self.former_names[former] = name
 
     @functools.cached_property
     def task(self) -> Decorator:
@@ -380,7 +382,7 @@ class Tasks(ScheduleCalls):
         with the hook's exception. The next attempt gets a new process.
         """
         must_take(hook, "on_process_start")
-        self._hooks.starts.append(hook)
+        self.hooks.starts.append(hook)
         return hook
 
     def on_process_stop(self, hook: F) -> F:
@@ -393,7 +395,7 @@ class Tasks(ScheduleCalls):
         If a hook raises, the error is logged, and the other hooks run. After five seconds the process is killed.
         """
         must_take(hook, "on_process_stop")
-        self._hooks.stops.append(hook)
+        self.hooks.stops.append(hook)
         return hook
 
     def on_failure(
@@ -420,11 +422,11 @@ class Tasks(ScheduleCalls):
         if hook is None:
             return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
         task = self.task_class(self, with_job(self.job, hook), name or name_of(hook), rules)
-        known = self.tasks.get(task.name) or self._hooks.failures.get(task.name)
+        known = self.tasks.get(task.name) or self.hooks.failures.get(task.name)
         if known is not None and (task.name in self.tasks or not _is_reloaded(known.function, hook)):
             msg = f"there is a task or hook {task.name!r} already: give it another name, as in on_failure(name=...)"
             raise ValueError(msg)
-        self._hooks.failures[task.name] = task
+        self.hooks.failures[task.name] = task
         if not name:
             self._keep_former_name(hook, task.name)
         return hook
@@ -446,7 +448,7 @@ class Tasks(ScheduleCalls):
         All values share one dict, `JobInfo.context`. A value that is not JSON, such as a UUID, arrives as text. If
         ``source()`` raises, the error is logged, and the job is enqueued without that function's values.
         """
-        self._hooks.carry(source, bind)
+        self.hooks.carry(source, bind)
 
     def named(self, name: str) -> Task[..., Any]:
         """
@@ -470,10 +472,10 @@ class Tasks(ScheduleCalls):
 
     def find(self, name: str) -> Task[..., Any] | None:
         """Return the task of this name, or None if this program does not have it."""
-        return self._registered(name) or self._registered(self._former_names.get(name, name)) or self.resolve(name)
+        return self._registered(name) or self._registered(self.former_names.get(name, name)) or self.resolve(name)
 
     def _registered(self, name: str) -> Task[..., Any] | None:
-        return self.tasks.get(name) or self._hooks.failures.get(name)
+        return self.tasks.get(name) or self.hooks.failures.get(name)
 
     def schedule(
         self,
@@ -656,7 +658,7 @@ def _moment(at: object) -> float:
     if not isinstance(at, datetime | Real):
         msg = f"at must be a datetime with a time zone, or seconds since 1970, not {type(at).__name__}"
         raise TypeError(msg + "; datetime.fromisoformat reads text" * isinstance(at, str))
-    return _seconds("at", at.timestamp() if isinstance(at, datetime) else at, most=jobs.wall() + KEY_TTL[1])
+    return _seconds("at", at.timestamp() if isinstance(at, datetime) else at, most=job_clock.wall() + KEY_TTL[1])
 
 
 def _ids(after: Any) -> list[str]:

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
 
-from kvorum_client._toolkit import Outage
+from kvorum_client._base.outage import Outage
+from kvorum_client._jobs import job_clock
 from kvorum_client.database import KvorumError
-from kvorum_client.recipes import jobs
 from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks._stored import purging, totals
 from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
@@ -100,7 +100,7 @@ class JobHandle(Generic[R]):
             if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
                 return info
             record, version = None, await tr.get_read_version()
-            left_s = -1 if info.expires_at is None else info.expires_at + EXPIRY_S - jobs.wall()
+            left_s = -1 if info.expires_at is None else info.expires_at + EXPIRY_S - job_clock.wall()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left_s if left_s > 0 else None):
                     record = await waiters.end_of(client, store, self.id, version)

@@ -7,11 +7,11 @@ from datetime import UTC
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client._toolkit import Step
+from kvorum_client._jobs import job_clock
+from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import AsyncTransaction, Transaction
-from kvorum_client.recipes import jobs
+from kvorum_client.database.transactions.pending import Step
 from kvorum_client.recipes.checks import must_be
-from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._stored import stored_schedules
 from kvorum_client.tasks._stored.schedules import CALL_BYTES_MAX, call_of
 from kvorum_client.tasks._stored.timeline import Times
@@ -173,7 +173,7 @@ class ScheduleCalls:
             if name not in self.schedules:
                 raise
         fields, arguments = self.schedules[name].job(store)  # no worker has run it, as in a test
-        return self.job(await store.put(tr, fields | caller | {"state": "waiting", "due": jobs.wall()}, arguments))
+        return self.job(await store.put(tr, fields | caller | {"state": "waiting", "due": job_clock.wall()}, arguments))
 
     def _setting(
         self, name: str, task: Any, cron: Any, every: Any, args: Any, kwargs: Any, timezone: Any, *, overlap: bool
@@ -197,7 +197,7 @@ class ScheduleCalls:
             raise ValueError(msg)
         if cron is not None:
             must_be(cron, str, "cron must be a line such as '30 2 * * *'")
-        if Times(when, zone).after(jobs.wall()) == math.inf:
+        if Times(when, zone).after(job_clock.wall()) == math.inf:
             msg = f"the schedule would never run: {cron!r} has no next time in {zone}"
             raise ValueError(msg)
         fields, arguments = task.job_for(args, kwargs or {}, self.store.codec)

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.toolkit import LEASE_TTL
-from kvorum_idl._quantities import parse_seconds
+from kvorum_idl.quantities import parse_seconds
 
 if TYPE_CHECKING:
     import argparse

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import on_demand
+from kvorum_client._calls.watch import on_demand
 from kvorum_client.tasks._stored import damage, joins, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic

@@ -12,8 +12,8 @@ from contextvars import Context, ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import check_dict_keys
 from kvorum_client.database import AsyncDatabase, KvorumError
+from kvorum_client.database.values.codecs import check_dict_keys
 from kvorum_client.tasks._logging import failures
 from kvorum_client.tasks._stored import steps
 from kvorum_client.toolkit import Bridge

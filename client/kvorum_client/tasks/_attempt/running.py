@@ -10,12 +10,12 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
-from kvorum_client._toolkit import Outage, joined_functions_ended, note_served
+from kvorum_client._base.outage import Outage
+from kvorum_client._jobs import job_clock
+from kvorum_client._jobs.rules import JobLostError
+from kvorum_client._jobs.tracebacks import describe
 from kvorum_client.database import KvorumError, TooLargeError
-from kvorum_client.recipes import jobs
-from kvorum_client.recipes.jobs import JobLostError
 from kvorum_client.recipes.stop import watch_task
-from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.tasks._api.handles import JobFailedError
 from kvorum_client.tasks._attempt import progress, stopwatch
 from kvorum_client.tasks._attempt.soft_timeout import SoftTimeout
@@ -23,7 +23,7 @@ from kvorum_client.tasks._stored import errors, joins, steps
 from kvorum_client.tasks._stored.records import JobInfo, Outcome, current
 from kvorum_client.tasks._stored.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
@@ -67,7 +67,7 @@ class _Attempt:
     def __init__(self, app: Tasks, claim: Claim, db: AsyncDatabase, clock: Callable[[], float]) -> None:
         self._app, self._claim, self._db = app, claim, db
         self._clock, self._called_at = clock, 0.0
-        self._store = Store(db.space, db.codec, app._hooks.stamp)  # noqa: SLF001 - of this package
+        self._store = Store(db.space, db.codec, app.hooks.stamp)
         self._job = JobInfo(claim.record, db.codec, claim.arguments)
         self._job._results = claim.results  # noqa: SLF001 - of this package
         self._is_final = True
@@ -128,7 +128,7 @@ class _Attempt:
         self._is_final = False
         self._mark("start")
         if self._job.context:
-            self._app._hooks.bind(self._job.context, self._undo)  # noqa: SLF001 - of this package
+            self._app.hooks.bind(self._job.context, self._undo)
         return self.task, args, kwargs
 
     def around(self) -> Iterator[Any]:
@@ -168,7 +168,7 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
-        note_served(self._db.client)  # for the claim
+        self._db.client.caller.refusals.was_served = True  # the parent has made the claim with these credentials
         tries, calls = itertools.count(self._claim.is_repeated), itertools.count()
 
         async def body(tr: AsyncTransaction) -> Outcome:
@@ -178,18 +178,18 @@ class _Attempt:
                 raise lost
             if next(calls):
                 reason = "its transaction had to begin again, as after a conflict"
-                progress.note(record, errors.interrupted(record, reason, jobs.wall()))
+                progress.note(record, errors.interrupted(record, reason, job_clock.wall()))
             self._mark("start")
             self._called_at = self._clock()
             try:
                 outcome = self.done(await call(tr))
             finally:
                 self._mark("stop")
-            await joined_functions_ended(tr.client)  # a joined function that still runs may add a follower
+            await tr.client.await_steps()  # a joined function that still runs may add a follower
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
             outcome = outcome._replace(progress=self._progress.latest)
-            is_recent = abs(jobs.wall() - record["started"]) < 1  # a cluster that was restored has other versions
+            is_recent = abs(job_clock.wall() - record["started"]) < 1  # a cluster that was restored has other versions
             must_read = steps.end_with(self._store, tr.client, record, outcome) or not is_recent
             tr.client.require(entry, otherwise=lost, seen_at=None if must_read else self._claim.version)
             return Outcome("committed")
@@ -228,7 +228,7 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
     if _is_late(claim):
         return steps.RETURNED
     bridge = Bridge(app.db)
-    attempt = _Attempt(app, claim, bridge.db, _clock.monotonic)
+    attempt = _Attempt(app, claim, bridge.db, clock.monotonic)
     if attempt.task is not None and attempt.task.is_async:
         return bridge.call(arun_job(app, claim, bridge.db, on_failure))
     with (

@@ -11,11 +11,11 @@ import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import Turn
+from kvorum_client._transactions.turn import Turn
 from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
 from kvorum_client.toolkit import monotonic
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -79,7 +79,7 @@ class SoftTimeout(Stopwatch):
     """That of one attempt. It runs only during `call` or `acall`, so it never interrupts a hook or the commit."""
 
     def __init__(self, seconds: float, job: JobInfo, *, is_async: bool) -> None:
-        super().__init__(seconds, monotonic if is_async else _clock.monotonic)
+        super().__init__(seconds, monotonic if is_async else clock.monotonic)
         self._job = job
         self._is_armed = False
         """The task runs, and has not been interrupted yet."""

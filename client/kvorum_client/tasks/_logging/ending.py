@@ -11,7 +11,7 @@ import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._toolkit import log_thread
+from kvorum_client._base import log_thread
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -9,11 +9,11 @@ from functools import partial
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum_client._toolkit import log_thread
+from kvorum_client._base import log_thread
 from kvorum_client.tasks._logging import logs
 from kvorum_client.tasks._logging.scopes import sentry_scope, tell_sentry
 from kvorum_client.tasks._stored import steps
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import Outcome, Record, Stack

@@ -11,9 +11,9 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import KvorumError, TooLargeError, WatchRange
-from kvorum_client._toolkit import on_demand
-from kvorum_client.recipes import jobs
-from kvorum_client.recipes.taker import CLOCK_S
+from kvorum_client._calls.watch import on_demand
+from kvorum_client._jobs import job_clock
+from kvorum_client._jobs.job_clock import CLOCK_S
 from kvorum_client.tasks._logging.drops import log_drops
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._stored import joins, schema, steps
@@ -55,7 +55,7 @@ class Chores:
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules or ()}
         self._chores |= {("due", queue): Runner(store, queue).tick for queue in queues if self._indexes}
-        self._chores["review", ""] = lambda tr: joins.review(store, tr, jobs.wall())
+        self._chores["review", ""] = lambda tr: joins.review(store, tr, job_clock.wall())
         self._chores["survey", ""] = Survey(store).tick
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
         self._due = dict.fromkeys(self._chores, math.inf)
@@ -74,7 +74,7 @@ class Chores:
         workers, known = await self._store.workers(tr), {*self._suspects}
         self._suspects += [each.id for each in workers if not each.alive and each.id not in known]
         self._bring_forward(("reap", ""), 0)
-        return jobs.wall() + CLOCK_S
+        return job_clock.wall() + CLOCK_S
 
     async def _reap(self, tr: Transaction) -> float:
         if self._suspects:
@@ -84,13 +84,13 @@ class Chores:
         return 0 if self._suspects else math.inf
 
     async def _promote(self, queue: str, tr: Transaction) -> float:
-        return await steps.promote(self._store, tr, queue, jobs.wall())
+        return await steps.promote(self._store, tr, queue, job_clock.wall())
 
     async def _sweep(self, queue: str, tr: Transaction) -> float:
         if await steps.sweep(self._store, tr, queue):
             return 0
         await self._store.recount(tr, queue)
-        return jobs.wall() + SWEEP_S
+        return job_clock.wall() + SWEEP_S
 
     def _bring_forward(self, name: tuple[str, str], due: float) -> None:
         if due < self._due.get(name, -math.inf):
@@ -107,12 +107,12 @@ class Chores:
             if name[0] != "schedule" or not isinstance(problem, TooLargeError):
                 raise
             log.error("this worker cannot run the schedule %r, and waits a minute: %s", name[1], problem)  # noqa: TRY400 - no fault of the code
-            return jobs.wall() + CLOCK_S
+            return job_clock.wall() + CLOCK_S
         except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
             log.exception(
                 "the chore %r has met a value that it cannot read, and waits a minute", " ".join(name).strip()
             )
-            return jobs.wall() + CLOCK_S
+            return job_clock.wall() + CLOCK_S
         log_drops(dropped)
         for record in self._lapsed or ():
             log_failure(record, steps.LAPSED)
@@ -121,16 +121,16 @@ class Chores:
     def _make_all_due(self) -> None:
         for name in self._due:
             turn = self._queues.index(name[1]) if name[0] == "sweep" else 0
-            self._bring_forward(name, jobs.wall() + turn * SWEEPS_APART_S)
+            self._bring_forward(name, job_clock.wall() + turn * SWEEPS_APART_S)
 
     async def step(self) -> None:
         """Do the chores that are due, then wait for the next."""
-        before, self._clock_offset = self._clock_offset, jobs.wall() - monotonic()
+        before, self._clock_offset = self._clock_offset, job_clock.wall() - monotonic()
         if self._clock_offset < before - 1:  # the wall clock was set back
             self._make_all_due()
         for name in self._chores:
-            if self._due[name] + self._late_s <= jobs.wall():
-                self._due[name], due = math.inf, jobs.wall() + 1  # one that fails lets the others have their turn
+            if self._due[name] + self._late_s <= job_clock.wall():
+                self._due[name], due = math.inf, job_clock.wall() + 1  # one that fails lets the others have their turn
                 try:
                     due = await self._do(name)
                 finally:
@@ -138,7 +138,7 @@ class Chores:
                     self._bring_forward(name, due)
         self._changed.clear()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(min(self._due.values()) + self._late_s - jobs.wall() + 0.001, CLOCK_S)):
+            async with asyncio.timeout(min(min(self._due.values()) + self._late_s - job_clock.wall() + 0.001, CLOCK_S)):
                 await self._changed.wait()
 
     async def listen(
@@ -196,13 +196,13 @@ class Chores:
             doubt() if event.value is None else check()
         elif key.kind is schema.ALIVE and event.value is None:
             self._suspects.append(key.worker)
-            self._bring_forward(("reap", ""), jobs.wall())
+            self._bring_forward(("reap", ""), job_clock.wall())
         else:
             self._hear_of(key)
 
     def _hear_of(self, key: schema.Key) -> None:
         """Bring forward the chore for which a key was written."""
-        now = jobs.wall()
+        now = job_clock.wall()
         if key.kind is schema.DELAYED:
             self._bring_forward(("delayed", key.queue), max(key.time, now))
         elif key.kind is schema.DUE:  # soon in any case, because the writer's clock may be ahead

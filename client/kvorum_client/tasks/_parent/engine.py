@@ -13,7 +13,9 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum_client._toolkit import PAUSE_S_MAX, Outage
+from kvorum_client._base.outage import PAUSE_S_MAX, Outage
+from kvorum_client._jobs import job_clock
+from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import (
     ConflictError,
     KeptLease,
@@ -22,8 +24,6 @@ from kvorum_client.database import (
     TooLargeError,
     TransactionTooOldError,
 )
-from kvorum_client.recipes import jobs
-from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._attempt.running import arun_job, failure
 from kvorum_client.tasks._attempt.stopwatch import Stopwatch, options_for, report, timed_out
 from kvorum_client.tasks._logging.drops import log_drops
@@ -112,7 +112,7 @@ class LoopExecutor:
 def _code_of(app: Tasks, schedules: list[Schedule] | None) -> object:
     """The parts of a program that decide which jobs and chores its workers take."""
     tasks = sorted((name, task.is_async, task.options.limit) for name, task in app.tasks.items())
-    hooks = sorted(app._hooks.failures)  # noqa: SLF001 - of this package
+    hooks = sorted(app.hooks.failures)
     return tasks, hooks, schedules and sorted((each.name, each.when) for each in schedules)
 
 
@@ -141,7 +141,7 @@ class Engine:
         schedules: bool = True,
         async_slots: int = 0,
     ) -> None:
-        self.id = jobs.new_id()
+        self.id = job_clock.new_id()
         self.queues = [*dict.fromkeys(map(must_be_name, queues))]
         if not 1 <= len(self.queues) <= QUEUES_MAX:
             msg = f"a worker takes 1 to {QUEUES_MAX} queues, not {len(self.queues)}"
@@ -149,8 +149,13 @@ class Engine:
         self.ready = asyncio.Event()
         """Set once it counts among the workers."""
         self._app, self._client, self._executor, self._ttl = app, db.client, executor, ttl_of(ttl, LEASE_TTL)
-        self._store = Store(db.space, db.codec, app._hooks.stamp)  # noqa: SLF001 - of this package
-        self._about = {"name": holder_name(), "queues": self.queues, "slots": executor.slots, "started_at": jobs.wall()}
+        self._store = Store(db.space, db.codec, app.hooks.stamp)
+        self._about = {
+            "name": holder_name(),
+            "queues": self.queues,
+            "slots": executor.slots,
+            "started_at": job_clock.wall(),
+        }
         self._about["async_slots"] = async_slots
         self._blocking = Slots(executor.slots, executor.slots)
         self._async = Slots(async_slots, executor.slots) if async_slots else self._blocking
@@ -320,7 +325,7 @@ class Engine:
             steps.sign(self._store, tr, self.id, lease, self._about)
             tr.set(self._crew.chores.own, b"true", lease=lease)
             for queue in self.queues:
-                self._store.name_hooks(tr, queue, [*self._app._hooks.failures])  # noqa: SLF001 - of this package
+                self._store.name_hooks(tr, queue, [*self._app.hooks.failures])
 
         if self.ready.is_set():
             await self._doubt.wait()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import math
 import random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import on_demand, writes_in
-from kvorum_client.recipes import jobs
+from kvorum_client._calls.watch import on_demand
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._parent.crew import GLANCE_S, RANK_MAX
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
 from kvorum_client.tasks._stored import damage, joins, schema, steps
@@ -109,7 +109,7 @@ class Line:
     ) -> None:
         self._client, self._store, self._rules, self._kinds = client, store, rules, kinds
         self._heads = Heads(client, store, queues)
-        self._random = random.Random(jobs.new_id())
+        self._random = random.Random(job_clock.new_id())
         self._spread = 1.0
         """Among how many batches at the head it picks one; this grows with conflicts."""
         self._patience_s = 0.0
@@ -304,7 +304,10 @@ class Line:
         """Apply the next changes. ``news`` has the keys that are worth a look; returns whether there are any."""
         heads = self._heads
         if self._claim and self._claim.committed_version == heads.version + 1:  # nobody else has written in between
-            changes, heads.version = writes_in(self._claim, heads.spans), heads.version + 1
+            changes: list[tuple[bytes, Any]] = [
+                pair for span in heads.spans for pair in self._claim.overlay.between("default", *span)
+            ]
+            heads.version += 1
         else:
             events, heads.version = await watch.poll(self._ranges, heads.version, wait_s)
             changes = [(event.key, event.value) for event in events if event.type != "clear"]

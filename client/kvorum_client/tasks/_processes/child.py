@@ -12,7 +12,7 @@ from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import log_thread
+from kvorum_client._base import log_thread
 from kvorum_client.database import Database, connect_async
 from kvorum_client.tasks._api.hooks import StartHookError
 from kvorum_client.tasks._attempt import stacks
@@ -22,8 +22,8 @@ from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._processes.reports import Reports
 from kvorum_client.tasks._stored import steps
 from kvorum_client.toolkit import Bridge
-from kvorum_idl._clock import monotonic as shared_clock
-from kvorum_idl._clock import steady
+from kvorum_idl.clock import monotonic as shared_clock
+from kvorum_idl.clock import steady
 
 if TYPE_CHECKING:
     import socket
@@ -88,7 +88,7 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
     kind = b""
     with contextlib.suppress(ConnectionError):
         kind = line.recv(1)
-    hooks = app._hooks.process(guarded=True) if kind else contextlib.nullcontext()  # noqa: SLF001 - of this package
+    hooks = app.hooks.process(guarded=True) if kind else contextlib.nullcontext()
     patience = log_thread.patient(log_thread.FLUSH_S)  # long, since the next job may kill this process
     with patience, child.telling_failed_start(), hooks, contextlib.suppress(EOFError, ConnectionError):
         if kind != ASYNC:
@@ -97,7 +97,7 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
             Bridge(source).call(child.run_async(source.db))
         else:
             runner = asyncio.Runner(loop_factory=lambda: steady(asyncio.SelectorEventLoop()))
-            runner.run(child.run_connected(app.connection._url))  # noqa: SLF001 - of this package
+            runner.run(child.run_connected(app.connection.url))
             runner.close()  # not after an exception: the other jobs would be cancelled, and charged with that
     if trace := sys.modules.get("opentelemetry.trace"):
         getattr(trace.get_tracer_provider(), "force_flush", bool)()
@@ -186,7 +186,7 @@ class _Child:
             except EOFError:
                 closed.set()
 
-        async with self._app._hooks.loop(guarded=True):  # noqa: SLF001 - of this package
+        async with self._app.hooks.loop(guarded=True):
             loop.add_reader(self._line, read)
             await closed.wait()
             loop.remove_reader(self._line)

@@ -16,8 +16,8 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import log_thread
-from kvorum_client.recipes import jobs
+from kvorum_client._base import log_thread
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._attempt import stacks
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch, options_for, timed_out
 from kvorum_client.tasks._processes import forker
@@ -210,7 +210,7 @@ class Children:
             outcome = child.crash()
         if outcome is None and child.has_begun(number):
             record = child.claims[number].record  # the engine ends the job from this record
-            record.update(errors.interrupted(record, f"its process {child.how}", jobs.wall()))
+            record.update(errors.interrupted(record, f"its process {child.how}", job_clock.wall()))
         return outcome
 
     async def _cancel(self, child: Link, number: int, job: Answer, options: Options) -> Outcome:

@@ -21,7 +21,7 @@ import traceback
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple, NoReturn
 
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -188,7 +188,7 @@ class _Server:
                 self._kill_all()
 
     def _kill_overdue(self) -> None:
-        for pid in [pid for pid, deadline in self._dying.items() if deadline < _clock.monotonic()]:
+        for pid in [pid for pid, deadline in self._dying.items() if deadline < clock.monotonic()]:
             del self._dying[pid]
             _kill_family(pid)
             os.kill(pid, signal.SIGKILL)
@@ -248,7 +248,7 @@ class _Server:
                 others = _family(pid) - {pid}  # while the child lives, they are all below it
                 os.kill(pid, _DUMP)
                 _kill_each(others)
-                self._dying[pid] = _clock.monotonic() + _DUMP_S
+                self._dying[pid] = clock.monotonic() + _DUMP_S
 
     def _be_child(self, line: socket.socket, dump: int, others: list[socket.socket]) -> None:
         os.setsid()

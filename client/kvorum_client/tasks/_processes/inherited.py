@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from kvorum_client.tasks._logging.failures import variables_of as variables_of  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 OWN_THREADS: Final = ("kvorum", "rocksdb")
 """How the names of a database's threads begin. A fork starts these anew."""
@@ -35,8 +35,8 @@ def lost_threads() -> list[str]:
         with contextlib.suppress(ProcessLookupError, ChildProcessError):
             os.kill(pid, signal.SIGKILL)
             os.waitpid(pid, 0)
-    deadline = _clock.monotonic() + SETTLE_S
-    while (names := _threads()) and _clock.monotonic() < deadline:
+    deadline = clock.monotonic() + SETTLE_S
+    while (names := _threads()) and clock.monotonic() < deadline:
         time.sleep(SETTLE_S / 10)
     return names
 

@@ -12,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_idl import _clock
+from kvorum_idl import clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,8 +47,8 @@ class Started:
         """At the job's end: if anything still runs, tell ``left`` now, and ``clear`` once it has ended."""
 
         def wait() -> None:
-            end = _clock.monotonic() + THREADS_S
-            while self._is_running(stopped=stopped, threads=_clock.monotonic() < end):
+            end = clock.monotonic() + THREADS_S
+            while self._is_running(stopped=stopped, threads=clock.monotonic() < end):
                 time.sleep(POLL_S)
             tell("clear")
             if self._is_running(stopped=False):

@@ -13,7 +13,7 @@ from kvorum_client.tasks._processes.child import ASYNC, PING, Messages
 from kvorum_client.tasks._stored.records import Outcome
 from kvorum_client.tasks._stored.steps import RETURNED
 from kvorum_client.toolkit import monotonic
-from kvorum_idl._clock import monotonic as shared_clock
+from kvorum_idl.clock import monotonic as shared_clock
 
 if TYPE_CHECKING:
     from kvorum_client.tasks._attempt.stopwatch import Stopwatch

@@ -95,7 +95,7 @@ class Program:
 
     def with_names_of(self, app: Tasks) -> Self:
         """The same, for children that run every job which this app finds a task for."""
-        return dataclasses.replace(self, former_names=app._former_names)  # noqa: SLF001 - of this package
+        return dataclasses.replace(self, former_names=app.former_names)
 
     def load(self) -> Tasks:
         """Import it into this process."""
@@ -107,12 +107,12 @@ class Program:
         if not isinstance(app, Tasks):
             msg = f"load must return the kvorum.Tasks, not {type(app).__name__}"
             raise UsageError(msg)
-        app._former_names |= self.former_names  # noqa: SLF001 - of this package
+        app.former_names |= self.former_names
         return app
 
     def traits(self, app: Tasks) -> dict[str, object]:
         """What must be equal in the parent and in a child. A guess may miss what a script sets up before it works."""
-        address = getattr(app.connection._url, "address", None)  # noqa: SLF001 - of this package
+        address = getattr(app.connection.url, "address", None)
         always = {"tasks": sorted(app.tasks), "database": address and address.directory}  # other parts may vary
         if not self.is_guessed:
             return always

@@ -27,7 +27,7 @@ from kvorum_client.tasks._processes import child, forker
 from kvorum_client.tasks._processes.child import Messages
 from kvorum_client.tasks._processes.inherited import Inherited, flush_files, lost_threads
 from kvorum_client.toolkit import never_own
-from kvorum_idl._clock import monotonic
+from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.recipes.tracebacks import shortened
+from kvorum_client._jobs.tracebacks import shortened
 from kvorum_client.tasks._stored.records import failed_attempts
 
 if TYPE_CHECKING:

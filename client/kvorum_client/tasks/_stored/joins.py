@@ -13,7 +13,7 @@ import math
 from collections import Counter
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._stored import damage, schema
 from kvorum_client.tasks._stored.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, JobNotFoundError, Record
 
@@ -84,7 +84,7 @@ def is_expired(record: Record, *, claimed: bool = False) -> bool:
     """Whether it is too late for the first attempt."""
     if "expires" not in record or "damaged" in record or record["attempts"] != claimed:
         return False
-    return (claimed or record["state"] in {"waiting", "delayed"}) and record["expires"] <= jobs.wall()
+    return (claimed or record["state"] in {"waiting", "delayed"}) and record["expires"] <= job_clock.wall()
 
 
 def _expiry_key(store: Store, record: Record) -> bytes:
@@ -282,7 +282,7 @@ def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) 
 
 def _release(store: Store, tr: Transaction, follower: Record, broken: str | None = None) -> None:
     """A ``broken`` job fails instead of calling its task, so logs and hooks hear of it as of any dead letter."""
-    new, now = follower.copy(), jobs.wall()
+    new, now = follower.copy(), job_clock.wall()
     due = max(new.pop("held"), now)
     if broken is not None:
         new["broken"], due = broken, now
@@ -426,4 +426,4 @@ async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | Non
 
 def review_again(store: Store, tr: Transaction, follower: Record) -> None:
     """Have workers check a new follower from time to time, until it is done or gone."""
-    review_at(store, tr, follower["id"], jobs.wall() + REVIEW_S[0], "again")
+    review_at(store, tr, follower["id"], job_clock.wall() + REVIEW_S[0], "again")

@@ -8,7 +8,7 @@ import logging
 import math
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.store import encode
 from kvorum_client.tasks._stored.timeline import State, Times
@@ -75,7 +75,7 @@ async def fire(
     store: Store, tr: Transaction, state: State, times: Times, due: float, job: tuple[Record, bytes]
 ) -> State:
     """Enqueue one job for all due times up to now, or note that the last job is in the way."""
-    now, wanted = job[0]["enqueued"], jobs.new_id()
+    now, wanted = job[0]["enqueued"], job_clock.new_id()
     new = timeline.fired(state, times, due, now)
     skipped = new.pop("skipped", None)
     new["job"] = await store.put(tr, job[0] | {"id": wanted}, job[1])
@@ -114,7 +114,7 @@ def keys_of(store: Store, name: str) -> list[bytes]:
 
 def write_declared(store: Store, tr: Transaction, name: str, state: State, following: float) -> None:
     """A pause is not forgotten."""
-    ttl_s = min(max(following - jobs.wall(), 0), 400 * FORGET_S) + FORGET_S
+    ttl_s = min(max(following - job_clock.wall(), 0), 400 * FORGET_S) + FORGET_S
     tr.set(schema.DECLARED.key(store.space, name), encode(state), ttl_s=None if "paused" in state else ttl_s)
 
 
@@ -154,7 +154,7 @@ class Schedule:
 
     async def tick(self, store: Store, tr: Transaction) -> float:
         """Enqueue one job if any due time has passed since the last one; returns when to do that again."""
-        now = jobs.wall()
+        now = job_clock.wall()
         self._began = min(self._began, now)
         await store.check_format(tr)
         found, rival, ended = await tr.get_many(keys_of(store, self.name))

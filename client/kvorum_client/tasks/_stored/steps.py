@@ -6,8 +6,8 @@ import math
 import zlib
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.recipes import jobs
-from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
+from kvorum_client._jobs import job_clock, rules
+from kvorum_client._jobs.tracebacks import ERROR_CHARACTERS
 from kvorum_client.tasks._stored import damage, errors, joins, schema
 from kvorum_client.tasks._stored.records import FINISHED, KEEP_S, Options, Outcome, Record
 from kvorum_client.tasks._stored.store import DEAD_S, PAGE, Store, encode
@@ -26,13 +26,13 @@ RETURNED: Final = Outcome("returned")
 SHUT_DOWN: Final = Outcome("returned", error="its worker was shut down")
 CUT_OFF: Final = Outcome("returned", error="its worker could not renew its lease, and the task has a limit")
 ORPHANED: Final = Outcome("returned", error="its worker died or lost its lease, perhaps before the job began")
-LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
+LAPSED: Final = Outcome("failed", error=rules.LAPSED, after=0)
 
 
 def claimed(record: Record, options: Options, worker: str, claim: int, *, ahead: bool = False) -> Record:
     """A waiting job as a running one. It carries its rules, for a worker that ends it without knowing its task."""
     rules: Record = {"attempts_max": options.attempts, "backoff": options.backoff, "keep": options.keep}
-    run: Record = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": jobs.wall()}
+    run: Record = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": job_clock.wall()}
     return record | rules | run | {"attempts": record["attempts"] + 1}
 
 
@@ -49,12 +49,12 @@ def pause_s(record: Record, outcome: Outcome) -> float | None:
         return min(outcome.after, KEY_TTL[1])
     longest: float = record["backoff"] * 2 ** min(record["attempts"] - 1, 40)
     jitter = zlib.crc32(f"{record['id']}{record['attempts']}".encode()) / 2**32
-    return float(min(longest, max(jobs.BACKOFF_S_MAX, record["backoff"])) * (1 - jitter / 2))
+    return float(min(longest, max(rules.BACKOFF_S_MAX, record["backoff"])) * (1 - jitter / 2))
 
 
 def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Record:
     """What an outcome makes of a running job."""
-    now = jobs.wall()
+    now = job_clock.wall()
     if outcome.progress:
         record = store.set_progress(tr, record, outcome.progress)
     if outcome.kind == "done":
@@ -277,7 +277,7 @@ async def sweep(store: Store, tr: Transaction, queue: str) -> bool:
         record
         for record in await store.records(tr, entries)
         if store.parse(store.entry(record)).time + (DEAD_S if record["state"] == "dead" else record["keep"] + 60)
-        < jobs.wall()
+        < job_clock.wall()
     ]
     store.move(tr, [(record, None) for record in store.batch(old)])
     return bool(old)

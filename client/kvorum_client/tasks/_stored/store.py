@@ -13,9 +13,9 @@ from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, cast
 from weakref import WeakKeyDictionary
 
+from kvorum_client._jobs import job_clock, rules
+from kvorum_client._jobs.rules import KEY_BYTES_MAX
 from kvorum_client.database import KvorumError
-from kvorum_client.recipes import jobs
-from kvorum_client.recipes.queue import KEY_BYTES_MAX
 from kvorum_client.tasks._stored import damage, errors, joins, schema, tally, timeline
 from kvorum_client.tasks._stored.entries import is_filed, jobs_of, search
 from kvorum_client.tasks._stored.records import (
@@ -141,10 +141,10 @@ class Store(schema.Keys):
 
     def _hook_job(self, tr: Transaction, dead: Record, hook: str) -> Record:
         """The job that tells a hook of a final failure."""
-        now = jobs.wall()
+        now = job_clock.wall()
         copied = [name for name in ("context", "trace") if name in dead and len(encode(dead.get(name))) <= _COPY_BYTES]
         record = cast("Record", {name: dead.get(name) for name in ("queue", "priority", *copied)})
-        record |= {"id": jobs.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
+        record |= {"id": job_clock.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
         record |= {"enqueued": now, "due": now, "keep": KEEP_S}
         return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
 
@@ -166,7 +166,7 @@ class Store(schema.Keys):
 
     def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
         """A record with its arguments or its result. Large ones get a key of their own."""
-        if len(stored) <= jobs.INLINE_BYTES:
+        if len(stored) <= rules.INLINE_BYTES:
             return cast("Record", record | {part: base64.b64encode(stored).decode()})
         tr.set(schema.PARTS[part].key(self.space, record["id"]), stored)
         return cast("Record", record | {part: True})
@@ -241,7 +241,7 @@ class Store(schema.Keys):
         The job that is named as ``behind`` hands its key on, and the new job stays delayed until that job has finished.
         """
         await self.check_format(tr, mark=True)
-        record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
+        record = fields | {"id": fields.get("id") or job_clock.new_id(), "attempts": 0}
         behind = record.pop("behind", None)
         before = await joins.predecessors(self, tr, record) if "after" in record else None
         if "key" in record:
@@ -328,7 +328,7 @@ class Store(schema.Keys):
         """What becomes of a delayed job at its due time: it waits in line, unless its predecessor is unfinished."""
         if await self._predecessor(tr, record) is None:
             return record | {"state": "waiting"}
-        now = jobs.wall()
+        now = job_clock.wall()
         return record | {"due": now + min(max((now - record["enqueued"]) / 4, BEHIND_S[0]), BEHIND_S[1])}
 
     # --- operators ---
@@ -381,7 +381,7 @@ class Store(schema.Keys):
 
     async def drop_all(self, tr: Transaction, records: list[Record], why: str | None) -> list[Record]:
         """`drop` a `batch` of jobs; returns what has become of them."""
-        dropped = [each | {"state": "cancelled", "finished": jobs.wall()} for each in records]
+        dropped = [each | {"state": "cancelled", "finished": job_clock.wall()} for each in records]
         if why is not None:
             await self._explain(tr, dropped, why)
         for new in dropped:
@@ -395,7 +395,7 @@ class Store(schema.Keys):
 
     async def bury(self, tr: Transaction, record: Record) -> None:
         """Make a dead letter of a damaged job."""
-        dead = record | {"state": "dead", "finished": jobs.wall()}
+        dead = record | {"state": "dead", "finished": job_clock.wall()}
         await self._explain(tr, [dead], dead.pop("damaged"))
         self.move(tr, [(record, dead)])
         await self._hand_back_keys(tr, [record])
@@ -423,11 +423,11 @@ class Store(schema.Keys):
             return "it does not exist"
         if obstacle := await self._obstacle(tr, old):
             return obstacle
-        new, before = old | {"state": "waiting", "due": jobs.wall()}, None
+        new, before = old | {"state": "waiting", "due": job_clock.wall()}, None
         if "held" in old or "broken" in old:
             if (before := await joins.retry(self, tr, job_id)) is None:
                 return "it waits for a job that is dead, cancelled or gone"
-            new = joins.held(new) | {"held": jobs.wall()}
+            new = joins.held(new) | {"held": job_clock.wall()}
         if old["state"] in FINISHED:
             self._revive(tr, new)
         self.move(tr, [(old, new)])
@@ -585,7 +585,7 @@ class Store(schema.Keys):
             limit = min(16 * len({*ranks}), PAGE)
             begin = max(schema.WAITING.range(self.space, queue, *ranks[-1])[1], keys[-1] + b"\x00")
         for key, _ in await tr.get_range(*schema.DELAYED.range(self.space, queue), limit=1):
-            dues += [due for due in [self.parse(key).time] if due <= jobs.wall()]
+            dues += [due for due in [self.parse(key).time] if due <= job_clock.wall()]
         return min(dues, default=None)
 
     async def workers(self, tr: Transaction, *only: str) -> list[WorkerInfo]:

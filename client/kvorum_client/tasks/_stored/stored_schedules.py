@@ -12,9 +12,9 @@ import logging
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client._toolkit import transaction_beside
+from kvorum_client import Transaction
+from kvorum_client._jobs import job_clock
 from kvorum_client.database import ConflictError, KvorumError, TooLargeError
-from kvorum_client.recipes import jobs
 from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.schedules import (
     CALL_BYTES_MAX,
@@ -34,7 +34,6 @@ from kvorum_client.tasks._stored.timeline import TOLERANCE_S, State, Times
 from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
-    from kvorum_client import Transaction
     from kvorum_client.tasks._stored.records import Record, ScheduleInfo
     from kvorum_client.tasks._stored.store import Store
 
@@ -82,7 +81,7 @@ def _write(store: Store, tr: Transaction, name: str, old: State | None, new: Sta
     else:
         tr.set(schema.STORED.key(store.space, name), encode(new | {"next_at": late_since(new) or new["due"]}))
         if new["due"] is not None:
-            tr.max(_clock_key(store, new["queue"]), schema.microseconds(jobs.wall()))
+            tr.max(_clock_key(store, new["queue"]), schema.microseconds(job_clock.wall()))
 
 
 def _planned(state: State, times: Times) -> State:
@@ -91,7 +90,7 @@ def _planned(state: State, times: Times) -> State:
 
 
 def _from_now(state: State) -> State:
-    now = jobs.wall()
+    now = job_clock.wall()
     return timeline.skipped_to(timeline.by_clock(state, now), now)
 
 
@@ -129,7 +128,7 @@ async def put(store: Store, tr: Transaction, name: str, rule: list[Any], call: d
 
 async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True) -> None:
     """Have a schedule enqueue nothing, or go on with its next due time."""
-    (old, is_stored), now = await _existing(store, tr, name), jobs.wall()
+    (old, is_stored), now = await _existing(store, tr, name), job_clock.wall()
     if paused == ("paused" in old):
         return
     new = {field: value for field, value in old.items() if field not in {"paused", "skipped"}}
@@ -147,7 +146,7 @@ async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True
 
 async def run_now(store: Store, tr: Transaction, name: str, caller: Record | None = None) -> str:
     """Enqueue a schedule's job beside its due times; returns its id, or that of the unfinished job in the way."""
-    (old, is_stored), now, wanted = await _existing(store, tr, name), jobs.wall(), jobs.new_id()
+    (old, is_stored), now, wanted = await _existing(store, tr, name), job_clock.wall(), job_clock.new_id()
     if not old.get("call"):
         msg = f"{name!r} cannot be run from here: its workers are of 0.4.0, or arguments exceed {CALL_BYTES_MAX} bytes"
         raise ValueError(msg)
@@ -171,7 +170,7 @@ async def delete(store: Store, tr: Transaction, name: str) -> bool:
         return False
     _write(store, tr, name, stored, None)
     tr.delete(schema.DECLARED.key(store.space, name))
-    if "job" in old and (since := old.get("paused", old["since"])) > jobs.wall() - SKEW_S:
+    if "job" in old and (since := old.get("paused", old["since"])) > job_clock.wall() - SKEW_S:
         tr.set(schema.ENDED.key(store.space, name), encode(since), ttl_s=SKEW_S)
     return True
 
@@ -232,7 +231,7 @@ class Runner:
 
     async def tick(self, tr: Transaction) -> float:
         """Fire up to `BATCH` schedules that are due; returns when to do that again. ``tr`` only reads."""
-        store, now = self._store, jobs.wall()
+        store, now = self._store, job_clock.wall()
         search_at = await self._follow_clock(tr)
         head = await tr.snapshot.get_range(self._begin, self._end, limit=1)
         if (first := store.parse(head[0].key).time if head else math.inf) > now:
@@ -258,7 +257,7 @@ class Runner:
         key = _clock_key(self._store, self._queue)
         if self._search is None:
             clock = await tr.snapshot.get(key) or b""
-            if number(clock) <= schema.microseconds(jobs.wall() + TOLERANCE_S):
+            if number(clock) <= schema.microseconds(job_clock.wall() + TOLERANCE_S):
                 return math.inf
             if monotonic() < self._search_at:
                 return self._search_at
@@ -270,7 +269,7 @@ class Runner:
         if len(keys) == BATCH:
             self._search = search._replace(begin=keys[-1] + b"\x00")
             return monotonic()
-        clearing = transaction_beside(tr)
+        clearing = Transaction(tr.caller, timeout_s=None)
         clearing.compare_and_clear(key, search.clock)
         await clearing.commit()
         self._search, self._begin = None, self._first
@@ -280,7 +279,7 @@ class Runner:
     async def _run(self, reads: Transaction, keys: list[bytes]) -> float:
         """Commit the schedules of these entries. Returns the pause for those that are left; infinite if none is."""
         try:
-            tr = transaction_beside(reads)
+            tr = Transaction(reads.caller, timeout_s=None)
             is_complete = await self._fire(tr, keys)
             await tr.commit()
         except ConflictError:
@@ -317,7 +316,7 @@ class Runner:
 
     def _plan(self, tr: Transaction, name: str, old: State) -> list[_Due]:
         """Plan a schedule by this worker's clock; returns it if it is due."""
-        now, times = jobs.wall(), Times(*old["rule"])
+        now, times = job_clock.wall(), Times(*old["rule"])
         new = _planned(timeline.by_clock(old, now), times)
         if timeline.has_gone_back(old, new):
             self._log(logging.WARNING, f"the schedule %r {GONE_BACK}", name)

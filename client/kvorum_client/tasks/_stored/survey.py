@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.tasks._stored.store import PAGE
@@ -41,12 +41,12 @@ class Survey:
         """Check the next page; returns when to go on. A page whose commit fails waits for the next round."""
         store, began = self._store, monotonic()
         if began < self._rests_until:  # a new follower has brought the chore forward
-            return jobs.wall() + self._rests_until - began
+            return job_clock.wall() + self._rests_until - began
         keys = [key for key, _ in await tr.snapshot.get_range(self._begin, self._end, limit=PAGE)]
         count, followers = await self._clear_ended(tr, keys)
         for job_id in await self._behind(tr, followers):
             joins.review_at(store, tr, job_id)
-        now = jobs.wall()
+        now = job_clock.wall()
         if count < len(keys) or count == PAGE:
             self._begin = keys[count - 1] + b"\x00"
             rest_s = min(max((monotonic() - began) / SHARE, PAGES_APART_S[0]), PAGES_APART_S[1])

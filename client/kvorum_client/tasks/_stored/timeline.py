@@ -12,7 +12,7 @@ import math
 import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client.recipes.cron import CronLine
+from kvorum_client._jobs.cron import CronLine
 
 if TYPE_CHECKING:
     from datetime import tzinfo

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from kvorum_client._toolkit import usage
+from kvorum_client._base import usage
 from kvorum_client.database import Subspace
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.tasks._stored.schema import JOB, PARTS, TASKS, Keys

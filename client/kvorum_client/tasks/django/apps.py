@@ -8,7 +8,7 @@ from django.apps import AppConfig
 from django.conf import settings
 from django.core import checks
 
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 from kvorum_client.tasks.django.checks import check_settings
 
 if "kvorum_worker" in sys.argv:  # from now on SIGTERM also ends process 1, while the site is imported
@@ -18,7 +18,7 @@ if any(  # Django imports the site before it makes the runner
     frame.f_globals.get("__name__") == "django.core.management" and frame.f_locals.get("subcommand") == "test"
     for frame, _ in traceback.walk_stack(sys._getframe())  # noqa: SLF001 - documented
 ) and settings.TEST_RUNNER.startswith("kvorum_client."):
-    _at_once.isolate(settings.TEST_RUNNER.endswith("EagerRunner"))
+    at_once.isolate(settings.TEST_RUNNER.endswith("EagerRunner"))
 
 
 class KvorumConfig(AppConfig):

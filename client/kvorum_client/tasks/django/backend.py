@@ -28,7 +28,7 @@ from kvorum_client.tasks._stored.store import inline
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
 from kvorum_client.toolkit import codec_named
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

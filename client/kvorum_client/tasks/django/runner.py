@@ -5,16 +5,16 @@ from typing import Any
 
 from django.test.runner import DiscoverRunner, ParallelTestSuite
 
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 
 
 def _run_eagerly(arguments: Any) -> Any:
-    _at_once.begin()
+    at_once.begin()
     return ParallelTestSuite.run_subsuite(arguments)
 
 
 class _Suite(ParallelTestSuite):
-    process_setup = _at_once.isolate
+    process_setup = at_once.isolate
 
 
 class _EagerSuite(_Suite):
@@ -28,7 +28,7 @@ class IsolatedRunner(DiscoverRunner):
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
-        _at_once.isolate(isinstance(self, EagerRunner))
+        at_once.isolate(isinstance(self, EagerRunner))
         if self.parallel > 1:  # a forked process cannot have a database of its own
             multiprocessing.set_start_method("spawn", force=True)
 
@@ -40,5 +40,5 @@ class EagerRunner(IsolatedRunner):
 
     def setup_databases(self, **kwargs: Any) -> Any:
         """Run jobs from here on, also those of ``post_migrate``."""
-        _at_once.begin()
+        at_once.begin()
         return super().setup_databases(**kwargs)

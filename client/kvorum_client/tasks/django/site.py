@@ -15,10 +15,10 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
+from kvorum_client._jobs.job_clock import new_id
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import TooLargeError
-from kvorum_client.recipes.jobs import new_id
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._stored.records import JobInfo, current
 from kvorum_client.tasks.django import sql
@@ -78,9 +78,9 @@ class SiteTask(Task[P, R]):
             then(job)
 
         if self.app.options.get("ON_COMMIT", True):
-            sql.after_commit(lambda: _at_once.then_run(self, put))
+            sql.after_commit(lambda: at_once.then_run(self, put))
         else:
-            _at_once.then_run(self, put)
+            at_once.then_run(self, put)
         return job
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.db import connections, transaction
 
-from kvorum_client.tasks import _at_once
+from kvorum_client.tasks import at_once
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,7 +22,7 @@ def _of_test(block: Any) -> bool:
 
 def _connections() -> list[Any]:
     """Those of this thread that may be closed. An eager job may run inside any block of its caller."""
-    is_kept = bool if _at_once.is_on else _of_test
+    is_kept = bool if at_once.is_on else _of_test
     return [each for each in connections.all(initialized_only=True) if not any(map(is_kept, each.atomic_blocks))]
 
 
@@ -105,7 +105,7 @@ def _committing(leave: Callable[..., None]) -> Callable[..., None]:
     return leave_and_commit
 
 
-_at_once.wrappings.append((transaction.Atomic, "__exit__", _committing))
+at_once.wrappings.append((transaction.Atomic, "__exit__", _committing))
 
 
 def after_commit(action: Callable[[], None]) -> None:

@@ -19,7 +19,7 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.observe.metrics import gauge
 from kvorum.security.accounts import LAST_BACKUP
 from kvorum.statemachine.rows.layout import RESTORED_KEY
-from kvorum_idl._clock import machine_ns
+from kvorum_idl.clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -6,7 +6,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 from kvorum.core import algorithms, engines
-from kvorum.core._advice import how_to_install
+from kvorum.core.advice import how_to_install
 
 if TYPE_CHECKING:
     from kvorum.config.settings import Settings

@@ -21,11 +21,11 @@ from kvorum.core.cluster import Configuration
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind
 from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Base
-from kvorum.restore._inspection import inspect_directory, inspect_log
-from kvorum.storage._peer_notes import carry_notes_over
+from kvorum.restore.inspection import inspect_directory, inspect_log
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.free_space import NO_INODES, lacks_inodes
 from kvorum.storage.layout import LOG
+from kvorum.storage.peer_notes import carry_notes_over
 from kvorum.storage.places import is_mount_point
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog

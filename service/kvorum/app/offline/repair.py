@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.core.errors import StartupError
-from kvorum.restore._inspection import inspect_directory
 from kvorum.restore.directory_snapshot import manifest_of
+from kvorum.restore.inspection import inspect_directory
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog

@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     import structlog
 
     from kvorum.consensus.loop.scheduler import Scheduler
-    from kvorum.core._peer_note import PeerNote
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Incarnation, NodeId
+    from kvorum.core.peer_note import PeerNote
     from kvorum.core.ports import Log, PeerLinks, StagingArea, StateMachine
 
 

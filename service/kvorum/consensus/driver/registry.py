@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib import import_module
 from typing import TYPE_CHECKING, cast
 
-from kvorum.core._advice import how_to_install
+from kvorum.core.advice import how_to_install
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.errors import StartupError
 

@@ -27,7 +27,7 @@ from kvorum.storage.wal.recovery import list_segments, recover
 from kvorum.storage.wal.segments import Segment
 from kvorum.storage.wal.system import REAL
 from kvorum.storage.wal.writer import SegmentWriter
-from kvorum_idl._clock import perf_counter
+from kvorum_idl.clock import perf_counter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

@@ -20,7 +20,7 @@ from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.validation import LEVELS, check_key, checked_identity, checked_level, refuse
 from kvorum.thrift.protocol.codec import OVERSIZED, payload
 from kvorum.thrift.protocol.replies import cache_values_reply, cache_written_reply
-from kvorum_idl._cache import ABANDONED_MAX, KEYS_MAX, VALUE_BYTES_MAX
+from kvorum_idl.cache import ABANDONED_MAX, KEYS_MAX, VALUE_BYTES_MAX
 from kvorum_idl.values import BEHIND_ALL
 
 if TYPE_CHECKING:

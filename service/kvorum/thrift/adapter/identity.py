@@ -11,7 +11,7 @@ from kvorum.security.accounts import ANONYMOUS
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForEverybody
 from kvorum.thrift.adapter.validation import refuse
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from kvorum.thrift.protocol.codec import Request

@@ -13,7 +13,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import BOUND_BYTES, DEFAULT_FAMILY, INCREMENT_KINDS, MutationKind
 from kvorum.security.accounts import Right
 from kvorum.statemachine.expiry.expiry import lease_of_another
-from kvorum_idl._strings import BULK_MIN
+from kvorum_idl.strings import BULK_MIN
 from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
     from kvorum.cache.requests import Pending, Request
-    from kvorum.cluster._witnesses import Witnesses
+    from kvorum.cluster.witnesses import Witnesses
     from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite

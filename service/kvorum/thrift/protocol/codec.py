@@ -19,7 +19,7 @@ import kvorum_idl
 from kvorum.core.codec import STEP_ITEMS
 from kvorum.core.errors import LocalError
 from kvorum.thrift.protocol.scanner import BOOL, LIST, STRING, ListRule, ListRules
-from kvorum_idl._strings import StringStructs
+from kvorum_idl.strings import StringStructs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping

@@ -13,12 +13,12 @@ from structlog.testing import CapturingLogger
 
 from kvorum.app.offline.relocate import relocate
 from kvorum.config.load import Flags, load_settings
-from kvorum.core._peer_note import PeerNote
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import EntryKind, HardState
 from kvorum.core.errors import StartupError
-from kvorum.storage._peer_notes import PeerNotesFile
+from kvorum.core.peer_note import PeerNote
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.peer_notes import PeerNotesFile
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from tests.support.volumes import small_volume
 from tests.unit.storage.log_under_test import LogUnderTest, entry

@@ -63,7 +63,7 @@ def quick(monkeypatch):
     monkeypatch.setattr(line, "LEND_S", 10_000)
     monkeypatch.setattr(times, "REFRESH_S", 10_000)
     with kvorum.connect("memory:?timeout=60") as db:
-        cache, caller, tries = Cache(db, in_memory=True, max_bytes=2000), db.db.client._caller, []
+        cache, caller, tries = Cache(db, in_memory=True, max_bytes=2000), db.db.client.caller, []
         try_on_line = caller._try_on_line
         caller._try_on_line = lambda *arguments, **more: tries.append(try_on_line(*arguments, **more)) or tries[-1]
         until(lambda: cache.set("k", 0) and cache.get("k") == 0 and tries[-2:-1] == [Written(1)], "prepared calls")
@@ -106,7 +106,7 @@ def test_each_usual_call_is_one_prepared_request(quick):
 def test_late_reply_costs_one_repeated_read_and_no_connection(quick, monkeypatch):
     """Later calls go the general way for a while, so a busy node gets no read twice."""
     cache, tries = quick
-    pools = cache._connection.db.client._caller.nodes.pools.values()
+    pools = cache._connection.db.client.caller.nodes.pools.values()
     connections = [each for pool in pools for each in pool.all_connections]
     monkeypatch.setattr(line, "PATIENCE_S", 0)
     monkeypatch.setattr(direct, "_LATE_PAUSE_S", 10_000)

@@ -12,7 +12,7 @@ from typer.testing import CliRunner
 import kvorum
 from kvorum.cli.commands import app
 from kvorum.export.lines import LineError, Reader, first_line, last_line, line_of
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.tuples import pack
 
 

@@ -10,13 +10,13 @@ from functools import partial
 from random import Random
 
 import pytest
-from kvorum_client.database.codecs import codec_named
 
 import kvorum
 from kvorum.cluster.changes import Action
 from kvorum_client import KvorumClient, WatchRange
 from kvorum_client._base import times
 from kvorum_client._connections.connection import Connection
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_sim import process, sicknesses
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World
@@ -105,12 +105,12 @@ class Programs:
             while True:
                 async with client.watch(b"hot") as watch:
                     await anext(watch)
-                    if watch._calls._connection.node_id == self.sick:
+                    if watch.calls._connection.node_id == self.sick:
                         self.watching = watch
                         async for event in watch:
                             self.seen.append(int(event.value))
                             self.note("event", self.written.get(self.seen[-1], self.world.now()))
-                    watch._calls._connection.abort()
+                    watch.calls._connection.abort()
 
     async def hold(self):
         async with self.db() as db, db.lock("held", ttl=4):
@@ -221,9 +221,9 @@ def test_healthy_cluster_moves_nothing(addresses, dialled):
 
     async def story(programs):
         async with programs.running("write", "watch"):
-            connection = programs.watching._calls._connection
+            connection = programs.watching.calls._connection
             await asyncio.sleep(11)
-            assert programs.watching._calls._connection is connection
+            assert programs.watching.calls._connection is connection
         assert {*programs.dials} == dialled
 
     simulate(story, "follower", addresses)
@@ -238,7 +238,7 @@ def test_idle_watcher_leaves_a_silent_node_within_four_seconds(addresses):
         async with programs.client() as client, client.watch(b"hot") as watch, programs.client() as writer:
             event = asyncio.ensure_future(anext(watch))
             await asyncio.sleep(1)
-            connection, since = watch._calls._connection, world.now()
+            connection, since = watch.calls._connection, world.now()
             await world.until(lambda: connection.heard_at > since, within_s=4, what="a probe")
             programs.balanced = itertools.cycle(world.node_ids)
             world.pause(connection.node_id)
@@ -284,7 +284,7 @@ def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
         programs.dials.clear()
         await asyncio.sleep(20)
         for db, most in zip(dbs, (8, 10), strict=True):
-            (pool,) = db.client._caller.nodes.pools.values()
+            (pool,) = db.client.caller.nodes.pools.values()
             assert 5 <= sum(replies[each] for each in pool.all_connections) <= most
         assert len(programs.dials) <= 1  # for renewals
 
@@ -332,7 +332,7 @@ def test_dial_to_a_frozen_leader_ends_as_soon_as_it_is_given_up(seed):
             version = await client.get_read_version()
             await client.set(b"k", b"v")
             await asyncio.sleep(0.5)
-            address = client._caller.nodes.pools[f"node-{programs.sick}:9090"].address
+            address = client.caller.nodes.pools[f"node-{programs.sick}:9090"].address
             frozen = asyncio.ensure_future(SICKNESSES["frozen"](programs.world, programs.sick, SICK_S))
             await asyncio.sleep(0)
             events, _ = await client.watch(from_version=version).poll([WatchRange(b"k")], version, 10)

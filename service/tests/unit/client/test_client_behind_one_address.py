@@ -148,7 +148,7 @@ def test_program_returns_to_the_tunnel_that_logs_in(simulate, options, token):
         site.close_access()
         client = site.client(token=token, **options)
         await site.read(client)
-        client._caller.seek_leader()
+        client.caller.seek_leader()
         await site.read(client)
         assert {*site.dials} > {"one"}
         site.dials.clear()
@@ -186,7 +186,7 @@ def test_login_that_every_address_refuses_fails_at_once(simulate):
     async def story(site):
         site.close_access("stranger")
         client = site.client()
-        client._caller.seek_leader()
+        client.caller.seek_leader()
         for _ in range(3):
             await asyncio.sleep(1)
             with pytest.raises(PermissionDeniedError):
@@ -268,7 +268,7 @@ def test_program_that_needs_the_leader_needs_no_spare_room(simulate):
         client = site.client(dial_witnesses=True)
         await site.read(client)
         assert await site.connections() == [LIMIT // 2, 1, 0]
-        client._caller.seek_leader()
+        client.caller.seek_leader()
         assert await site.connections() == [LIMIT // 2 + 1, 1, 0]
 
     simulate(story)
@@ -332,7 +332,7 @@ def test_kept_exception_holds_no_connection(simulate):
         while await in_thread(partial(is_interrupted, site, client)):
             was_waiting = kept[-1].args[0][0] in {"exchange", "receive"}
             await asyncio.sleep(line.LEND_S + (0 if was_waiting else line.STUCK_S + line.LEND_S))
-            opened = [each for pool in client._caller.nodes.pools.values() for each in pool.all_connections]
+            opened = [each for pool in client.caller.nodes.pools.values() for each in pool.all_connections]
             assert not any(each.lent for each in opened), kept[-1]
             assert await site.read(client, 8) > 0
         assert {("receive", "confirms"), ("give_back", "confirms"), ("give_back", "_exchange")} <= struck

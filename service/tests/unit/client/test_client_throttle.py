@@ -249,7 +249,7 @@ def test_blocking_thread_is_one_writer(monkeypatch):
     monkeypatch.setattr(Writers, "begins", lambda _, writer: writers.append(writer))
 
     async def refuse():
-        db.db.client._caller._throttle.refused(OverloadedError(CODE, code=CODE), 0)
+        db.db.client.caller._throttle.refused(OverloadedError(CODE, code=CODE), 0)
 
     def work():
         db.set("k", 1)

@@ -35,7 +35,7 @@ async def follow(db, count):
 
 
 def connections(db):
-    return [each for pool in db.client._caller.nodes.pools.values() for each in pool.watches]
+    return [each for pool in db.client.caller.nodes.pools.values() for each in pool.watches]
 
 
 @pytest.mark.slow

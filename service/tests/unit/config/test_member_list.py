@@ -6,8 +6,8 @@ import pytest
 
 from kvorum.app.room_settings import first_configuration
 from kvorum.cluster.place import check_place
-from kvorum.config._member_list import effective_endpoint
 from kvorum.config.load import Flags, load_settings
+from kvorum.config.member_list import effective_endpoint
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.errors import StartupError
 

@@ -10,7 +10,7 @@ from aiohttp.test_utils import TestServer
 
 import kvorum
 from kvorum.console.local import LocalSource, application
-from kvorum_client.database._aio.url import parse
+from kvorum_client.database.opening.url import parse
 from tests.process.console_page import Page
 from tests.support.waiting import PATIENCE_S
 

@@ -8,9 +8,9 @@ import contextlib
 import pytest
 
 from kvorum.console import api, coordination
-from kvorum_client.database._aio.leases import LOCKS, holder_name
-from kvorum_client.recipes.jobs import QUEUES
-from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.database.locks.aio import LOCKS, holder_name
+from kvorum_client.queues.aio import AsyncQueue
+from kvorum_client.queues.jobs import QUEUES
 from kvorum_client.tuples import pack
 from tests.process.console_page import folder, key, names
 from tests.unit.console.conftest import console

@@ -16,7 +16,7 @@ from kvorum.console import api, local, web
 from kvorum.console.node import NodeSource
 from kvorum.console.source import Visitor
 from kvorum_client._connections import tokens
-from kvorum_client.recipes.jobs import QUEUES
+from kvorum_client.queues.jobs import QUEUES
 from tests.process.console_page import Page, folder, key
 from tests.unit.console.conftest import console
 

@@ -9,8 +9,8 @@ import inspect
 import kvorum
 from kvorum_client._base.inline import here
 from kvorum_client._connections import line
-from kvorum_client.database._aio.embedded import ENDPOINT
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client.database.opening.embedded import ENDPOINT
+from kvorum_client.database.opening.loop_thread import loop_thread
 from tests.support.waiting import until
 
 LOOP = "on the event loop"
@@ -44,7 +44,7 @@ class Route:
         self.taken = []
         """The path of each request; those that the client makes in the background are `LOOP`."""
         client = self.db.db.client
-        caller, read = client._caller, client._node.read
+        caller, read = client.caller, client._node.read
         caller.nodes.topology.refresh_s = caller.nodes.topology.interval_s = NEVER_S
         caller.nodes.pools[ENDPOINT]._connections_max = 1  # after a watch, each has its first read made on the loop
         self._note(caller, "call", lambda: self.taken.append(LOOP if here.host is None else THREAD))

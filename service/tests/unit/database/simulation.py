@@ -10,7 +10,7 @@ import random
 import kvorum
 from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient, Observer
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 from kvorum_sim.world import World
 
 

@@ -25,7 +25,7 @@ def test_embedded_get_waits_for_the_start_of_a_watch():
                 await db.set("colour", "red")
                 changes = db.watch("colour")
                 await db.get("colour")
-                assert not db.client._caller._starts.pending
+                assert not db.client.caller._starts.pending
                 changes.close()
 
     asyncio.run(main())

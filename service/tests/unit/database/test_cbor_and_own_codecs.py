@@ -19,7 +19,7 @@ from typer.testing import CliRunner
 
 import kvorum
 from kvorum.cli.commands import app
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 
 CBOR, JSON = codec_named("cbor"), codec_named("json")
 LIKE_TEXT = int.from_bytes(b"12345678", "little")
@@ -139,7 +139,7 @@ def test_cbor_names_the_key_of_what_it_cannot_read(db, stored):
 def test_cbor_without_its_library_says_what_to_install(monkeypatch):
     """At `connect`."""
     monkeypatch.setitem(sys.modules, "cbor2", None)
-    monkeypatch.delitem(sys.modules, "kvorum_client.database._aio.cbor")
+    monkeypatch.delitem(sys.modules, "kvorum_client.database.values.cbor")
     with pytest.raises(ImportError, match=r"pip install '\.\[cbor\]'"):
         kvorum.connect("memory:", codec="cbor")
 

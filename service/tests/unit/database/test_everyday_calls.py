@@ -14,7 +14,7 @@ import pytest
 import kvorum
 from kvorum.core.expiry import CLOCK_STEP_MS
 from kvorum_client import toolkit
-from kvorum_client.database._aio import changes
+from kvorum_client.database.watches import changes
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.support.waiting import until
 from tests.unit.database.paths import FINISHED, HANDED, LOOP, STORE, THREAD, Awaited, Route

@@ -20,8 +20,8 @@ import pytest
 import kvorum
 from kvorum_client._connections import line
 from kvorum_client.backends.cache import Cache
-from kvorum_client.database._aio import leases
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client.database.locks import aio
+from kvorum_client.database.opening.loop_thread import loop_thread
 from tests.support.garbage import manual_collections
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -292,7 +292,7 @@ def collected_on(loop, finalize):
 
 def test_finalizer_in_the_thread_of_the_client_makes_its_calls(db, monkeypatch):
     """They go through another loop."""
-    monkeypatch.setattr(leases, "ASK_S", 60)  # after that, a lock would go on in the client's thread
+    monkeypatch.setattr(aio, "ASK_S", 60)  # after that, a lock would go on in the client's thread
     for name in sorted(CALLS.keys() - {"get with max_age", "watch", "lease"}):
         call, expected = CALLS[name]
         assert collected_on(loop_thread().loop, partial(call, db)) == expected

@@ -11,7 +11,8 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
+from kvorum_client.queues import jobs
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
@@ -28,7 +29,7 @@ ODD = [asyncio.CancelledError(), GeneratorExit(), Odd(), BaseExceptionGroup("all
 
 @pytest.fixture
 def clock(monkeypatch):
-    monkeypatch.setattr(jobs, "wall", Clock())
+    monkeypatch.setattr(job_clock, "wall", Clock())
 
 
 @pytest.fixture(params=["inline", "on the loop"])
@@ -313,13 +314,13 @@ async def test_dead_letters_are_discarded_at_the_quota(site):
 
 def test_keys_that_an_import_has_made_permanent_hold_no_job_back(queue, monkeypatch):
     """A worker without a lease is dead. A remembered key ends by the clock, but only if the cluster does not end it."""
-    db, now = queue.db, jobs.wall()
+    db, now = queue.db, job_clock.wall()
     queue.put("done", key="k", remember=3600)
     queue.put("running")
     queue.finish(queue.take())
     queue.take()
     with monkeypatch.context() as later:
-        later.setattr(jobs, "wall", lambda: now + 7200)
+        later.setattr(job_clock, "wall", lambda: now + 7200)
         assert queue.put("early", key="k") is None
     rows = [*db.items()]
     queue.close()
@@ -328,7 +329,7 @@ def test_keys_that_an_import_has_made_permanent_hold_no_job_back(queue, monkeypa
 
     again, seen = kvorum.Queue(db, "orders"), []
     assert (again.stats().workers, again.put("early", key="k")) == (0, None)
-    monkeypatch.setattr(jobs, "wall", lambda: now + 7200)
+    monkeypatch.setattr(job_clock, "wall", lambda: now + 7200)
     assert again.put("again", key="k")
     again.work(lambda tr, job: seen.append(job.value), idle=0)
     assert (seen, db.count((*HOME, "worker"))) == (["running", "again"], 0)

@@ -9,15 +9,15 @@ from datetime import datetime
 import pytest
 
 import kvorum
+from kvorum_client._jobs import job_clock
 from kvorum_client._transactions.transaction import Transaction
-from kvorum_client.recipes import jobs
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
-    monkeypatch.setattr(jobs, "wall", made := Clock())
+    monkeypatch.setattr(job_clock, "wall", made := Clock())
     return made
 
 
@@ -111,7 +111,7 @@ async def test_take_waits_without_polling(site, monkeypatch):
     await asyncio.sleep(0.5)
     await producer.put("later", delay=3)
     job = await taking
-    assert 0 <= jobs.wall() - job.due_at < 0.2
+    assert 0 <= job_clock.wall() - job.due_at < 0.2
     await queue.close()
     assert (await producer.stats())[:3] == (2, 0, 0)
 
@@ -123,7 +123,7 @@ async def test_failed_job_backs_off_and_becomes_a_dead_letter(site):
     queue, times = queue_of(site, "a", attempts=3, backoff=1), []
 
     async def broken(tr, job):
-        times.append(jobs.wall())
+        times.append(job_clock.wall())
         await count(tr, job)
         raise KeyError(job.attempt)
 
@@ -254,7 +254,7 @@ async def test_later_format_is_refused(site):
 async def test_each_due_time_puts_one_job(site, clock):
     """However many replicas run the schedule."""
     clock.set("2027-01-01T00:00:00.5Z")
-    begun = jobs.wall()
+    begun = job_clock.wall()
     schedules = [kvorum.AsyncSchedule(queue_of(site, name), "tick", "*/2 * * * * *") for name in "abc"]
     running = asyncio.gather(*(schedule.run() for schedule in schedules))
     await asyncio.sleep(6.5)
@@ -283,5 +283,5 @@ async def test_rules_for_downtime_and_daylight_saving(site, clock, cron, catch_u
     schedule = kvorum.AsyncSchedule(queue, "s", cron, timezone="Europe/Oslo", catch_up=catch_up)
     for tick in ticks:
         clock.set(f"2027-{tick}Z")
-        assert await schedule.tick() > jobs.wall()
+        assert await schedule.tick() > job_clock.wall()
     assert [job.due_at for job in await drain(queue)] == [datetime.fromisoformat(f"2027-{d}Z").timestamp() for d in due]

@@ -8,8 +8,8 @@ import contextlib
 import pytest
 
 import kvorum
+from kvorum_client._jobs import job_clock
 from kvorum_client._transactions.transaction import Transaction
-from kvorum_client.recipes import jobs
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
@@ -17,7 +17,7 @@ from tests.unit.database.simulation import simulated
 
 @pytest.fixture
 def clock(monkeypatch):
-    monkeypatch.setattr(jobs, "wall", Clock())
+    monkeypatch.setattr(job_clock, "wall", Clock())
 
 
 @pytest.mark.slow
@@ -30,12 +30,12 @@ async def test_handler_is_cancelled_after_the_job_timeout(site):
 
     async def handler(tr, job):
         await count(tr, job)
-        began = jobs.wall()
+        began = job_clock.wall()
         try:
             with contextlib.suppress(*[asyncio.CancelledError] * (job.value == "stubborn")):
                 await asyncio.sleep(1.9 if job.value == "in time" else 60)
         finally:
-            ran.append(round(jobs.wall() - began, 1))
+            ran.append(round(job_clock.wall() - began, 1))
 
     assert await queue.work(handler, idle=1, job_timeout=2) == 1
     assert sorted(ran) == [1.9, 2, 2, 2, 2]

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.unit.database.queues import count, queue_of
 from tests.unit.database.simulation import simulated
@@ -16,7 +16,7 @@ from tests.unit.database.simulation import simulated
 
 @pytest.fixture
 def clock(monkeypatch):
-    monkeypatch.setattr(jobs, "wall", lambda: 1_800_000_000 + asyncio.get_running_loop().time())
+    monkeypatch.setattr(job_clock, "wall", lambda: 1_800_000_000 + asyncio.get_running_loop().time())
 
 
 @pytest.fixture

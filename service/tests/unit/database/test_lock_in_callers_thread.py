@@ -12,9 +12,9 @@ from types import SimpleNamespace
 import pytest
 
 import kvorum
-from kvorum_client.database._aio import renewal
-from kvorum_client.database._aio.joining import Joining
-from kvorum_client.database._blocking.loop_thread import LoopThread, loop_thread
+from kvorum_client.database.locks import renewal
+from kvorum_client.database.locks.joining import Joining
+from kvorum_client.database.opening.loop_thread import LoopThread, loop_thread
 from kvorum_client.observer import Observer
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.support.waiting import until

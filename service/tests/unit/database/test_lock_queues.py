@@ -8,7 +8,7 @@ import random
 import pytest
 
 import kvorum
-from kvorum_client.database._aio.place import LOCKS, LOOK_S
+from kvorum_client.database.locks.place import LOCKS, LOOK_S
 from tests.unit.database.simulation import connect, simulated
 
 SOON_S = LOOK_S / 5
@@ -80,7 +80,7 @@ async def test_waiter_whose_place_goes_with_the_holders_joins_again(site, permit
 @simulated
 async def test_returned_permit_wakes_few_of_many_waiters(site, monkeypatch):
     """A free permit is not announced, and all waiters get in quickly if all holders leave at once."""
-    monkeypatch.setattr("kvorum_client.database._aio.place.LOOK_S", 100)
+    monkeypatch.setattr("kvorum_client.database.locks.place.LOOK_S", 100)
     db, counter = await connect(site, "A")
     line = Line(30)
     assert "deleteKey" not in await counter.of(line.join(db, 60))

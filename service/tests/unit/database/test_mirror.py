@@ -17,7 +17,7 @@ import pytest
 
 import kvorum
 from kvorum_client._transactions.transaction import Transaction
-from kvorum_client.database._aio import mirror_feed, mirror_snapshot
+from kvorum_client.database.watches import mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
 from tests.support.waiting import eventually, until
 from tests.unit.database.simulation import simulated
@@ -26,7 +26,7 @@ from tests.unit.database.simulation import simulated
 @pytest.fixture
 def pages(monkeypatch):
     """The bytes of each page of pairs that a transaction has read."""
-    sizes, read = [], Transaction._read
+    sizes, read = [], Transaction.send_read
 
     async def counted(self, method, *arguments):
         reply = await read(self, method, *arguments)
@@ -34,7 +34,7 @@ def pages(monkeypatch):
             sizes.append(sum(len(pair.value) for pair in reply.key_values))
         return reply
 
-    monkeypatch.setattr(Transaction, "_read", counted)
+    monkeypatch.setattr(Transaction, "send_read", counted)
     return sizes
 
 
@@ -486,7 +486,7 @@ def test_async_mirror_goes_on_on_the_next_loop():
 @pytest.mark.slow
 def test_read_while_the_loop_ends_starts_no_task(monkeypatch):
     """`asyncio.run` has cancelled all tasks by then, and would abandon new ones."""
-    monkeypatch.setattr("kvorum_client.database._aio.mirror.FORK_CHECK_S", 0)
+    monkeypatch.setattr("kvorum_client.database.watches.mirror.FORK_CHECK_S", 0)
     db, read = kvorum.connect_async("memory:?timeout=60"), []
     mirror = db.mirror()
 
@@ -523,13 +523,13 @@ async def test_mirror_goes_on_if_its_loop_outlives_the_cancelling_of_its_tasks(s
 
 
 def slow_down(site, child):
-    call = child.client._caller.call
+    call = child.client.caller.call
 
     async def slow_call(*arguments, **options):
         await asyncio.sleep(1.5)
         return await call(*arguments, **options)
 
-    child.client._caller.call = slow_call
+    child.client.caller.call = slow_call
 
 
 def crash_leader(site, child):

@@ -218,7 +218,7 @@ async def test_closed_watch_knows_a_history_that_its_client_has_forgotten(site):
         await anext(changes)
     await revert_unseen(site, copies, 3 * UNDONE)
     await db.client.get_read_version()
-    db.client._caller.points = Points()
+    db.client.caller.points = Points()
 
     with pytest.raises(HistoryGoneError):
         await db.watch(from_version=changes.version).next(timeout=30)

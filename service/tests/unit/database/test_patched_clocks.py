@@ -15,8 +15,8 @@ import time_machine
 
 import kvorum
 from kvorum.embedded import travel
-from kvorum_client.recipes import jobs
-from kvorum_idl import _clock
+from kvorum_client._jobs import job_clock
+from kvorum_idl import clock as _clock
 
 PAST, FUTURE = "2020-01-01T00:00:00Z", "2140-01-01T00:00:00Z"
 HOUR = 3600
@@ -307,10 +307,10 @@ def test_delays_and_rate_limits_follow_the_clock(db, at):
 
 def test_names_of_jobs_keep_no_date_of_the_future(at, monkeypatch):
     """They order the jobs of all processes, and tell a queue's age."""
-    monkeypatch.setattr(jobs, "_latest_us", 0)
+    monkeypatch.setattr(job_clock, "_latest_us", 0)
     with at(FUTURE):
-        first = jobs.new_id()
-    assert first < (second := jobs.new_id())
+        first = job_clock.new_id()
+    assert first < (second := job_clock.new_id())
     assert math.isclose(int(second[:14], 16) / 1e6, time.time(), abs_tol=HOUR)
 
 

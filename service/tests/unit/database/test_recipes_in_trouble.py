@@ -7,13 +7,14 @@ import asyncio
 import pytest
 
 import kvorum
-from kvorum_client.recipes import jobs, schedule
+from kvorum_client._jobs import job_clock
+from kvorum_client.queues import jobs, schedule
 from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture(autouse=True)
 def _wall(monkeypatch):
-    monkeypatch.setattr(jobs, "wall", lambda: 1_800_000_000 + asyncio.get_running_loop().time())
+    monkeypatch.setattr(job_clock, "wall", lambda: 1_800_000_000 + asyncio.get_running_loop().time())
 
 
 async def quota(site):
@@ -53,18 +54,18 @@ async def test_a_schedule_and_a_subscription_go_on_after_trouble(site, trouble):
             await asyncio.sleep(0)
 
     await ticks.tick()
-    begun = jobs.wall()
+    begun = job_clock.wall()
     runs = asyncio.gather(ticks.run(), sums.run(add))
     await other.set(("n", 1), 1)
     await site.until(lambda: troubles)
     await troubles[0]
     await other.set(("n", 2), 10)
-    await asyncio.sleep(25.5 - jobs.wall() % 1)
+    await asyncio.sleep(25.5 - job_clock.wall() % 1)
     ticks.stop()
     sums.stop()
     await runs
     assert await other.get("sum") == 11
-    assert (await queue.stats()).waiting == int(jobs.wall()) - int(begun)
+    assert (await queue.stats()).waiting == int(job_clock.wall()) - int(begun)
 
 
 @simulated
@@ -73,9 +74,9 @@ async def test_large_values_are_caught_up_with_in_several_commits(site, monkeypa
     monkeypatch.setattr(schedule, "COMMIT_BYTES", 25)
     db = site.connect("a")
     queue = kvorum.AsyncQueue(db, "ticks")
-    ticks, now = kvorum.AsyncSchedule(queue, "s", "* * * * *", "12345678", catch_up=7), jobs.wall()
+    ticks, now = kvorum.AsyncSchedule(queue, "s", "* * * * *", "12345678", catch_up=7), job_clock.wall()
     await ticks.tick()
-    monkeypatch.setattr(jobs, "wall", lambda: now + 3600)
+    monkeypatch.setattr(job_clock, "wall", lambda: now + 3600)
     async with db.watch((jobs.QUEUES, "ticks", "schedule")) as marks:
         following = await ticks.tick()
         assert [following - (await anext(marks)).value["last"] for _ in range(3)] == [300, 120, 60]

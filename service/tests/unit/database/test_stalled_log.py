@@ -12,7 +12,7 @@ import pytest
 
 import kvorum
 from kvorum_client._base import log_thread
-from kvorum_client.database._blocking.loop_thread import loop_thread
+from kvorum_client.database.opening.loop_thread import loop_thread
 from kvorum_client.tasks._logging import failures, logs
 from kvorum_client.tasks._stored import steps
 from tests.support.waiting import PATIENCE_S

@@ -8,7 +8,7 @@ import enum
 import pytest
 
 import kvorum
-from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database.values.codecs import codec_named
 
 JSON = codec_named("json")
 

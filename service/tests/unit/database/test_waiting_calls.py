@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, WARN_EVERY_S, Outage
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from tests.unit.database.simulation import simulated
 
@@ -103,7 +103,7 @@ async def schedule(db, other):
 
     async def end():
         queue = kvorum.AsyncQueue(other, "q")
-        began = jobs.wall()
+        began = job_clock.wall()
         while (await queue.take()).due_at <= began:
             pass
         every_second.stop()
@@ -167,7 +167,7 @@ def set_trouble(site, trouble, *, on):
 @simulated
 async def test_waiting_call_outlasts_trouble(site, case, trouble, caplog, monkeypatch):
     """It ends as if nothing had happened, or raises as documented. A call that waits at its start warns once."""
-    monkeypatch.setattr(jobs, "wall", lambda: 1_700_000_000 + site.world.now())
+    monkeypatch.setattr(job_clock, "wall", lambda: 1_700_000_000 + site.world.now())
     wait, end = await case(site.connect("program"), site.connect("other"))
     waiting = asyncio.create_task(wait())
     if trouble == "later":

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import kvorum
 from kvorum.testing import pytest_plugin
-from kvorum_client.database._aio.url import OPTIONS
+from kvorum_client.database.opening.url import OPTIONS
 
 ROOT = Path(__file__).parents[4]
 

@@ -1,4 +1,4 @@
-"""What runs inside somebody's program takes its time from kvorum_idl/_clock.py, since programs patch the others."""
+"""What runs inside somebody's program takes its time from kvorum_idl/clock.py, since programs patch the others."""
 
 import ast
 from pathlib import Path
@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).resolve().parents[4]
-CLOCK = "client/kvorum_idl/_clock.py"
+CLOCK = "client/kvorum_idl/clock.py"
 ONLY_IN_OWN_PROCESSES = ("archiver", "backup", "cli", "console", "export", "kubernetes", "queue_metrics", "restore")
 """Rooms of the service that neither an embedded node nor a fixture runs."""
 OF_TIME = {"clock_gettime", "monotonic", "perf_counter", "time"}

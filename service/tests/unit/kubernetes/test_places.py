@@ -13,7 +13,7 @@ from kvorum.cli.status_pages import find_placement
 from kvorum.core.cluster import Configuration
 from kvorum.kubernetes._places import LASTING_S, REREAD_S, Places
 from kvorum.kubernetes.events import Events
-from kvorum.observe._placement import describe_placement, find_spread
+from kvorum.observe.placement import describe_placement, find_spread
 from tests.unit.kubernetes.conftest import POD, FakeConsensus, place
 
 

@@ -18,7 +18,7 @@ from kvorum.statemachine.expiry import former
 from kvorum.statemachine.expiry.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEASED_PREFIX, LEASED_PREFIX_END
 from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_client._base import counters as client_counters
-from kvorum_client.database._aio.codecs import JsonCodec
+from kvorum_client.database.values.codecs import JsonCodec
 from kvorum_idl.values import INCREMENTS_MAX, as_counter
 from tests.support.transfers import imported, stream
 from tests.unit.statemachine.session_model import A, identified_entry

@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 from structlog.testing import CapturingLogger
 
-from kvorum.core._peer_note import PeerNote
-from kvorum.storage._peer_notes import PeerNotesFile
+from kvorum.core.peer_note import PeerNote
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.peer_notes import PeerNotesFile
 
 NOTES = (PeerNote(1, 2**64 - 1, 7, 2**60, is_older_copy=False), PeerNote(2, 5, 7, 900, is_older_copy=True))
 

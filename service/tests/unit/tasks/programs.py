@@ -12,7 +12,7 @@ import pytest
 import kvorum
 from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.watching import WatchConnection
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks._parent import engine
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from tests.unit.database import simulation
@@ -25,8 +25,8 @@ DAY = 86_400
 def clock(monkeypatch):
     ids = itertools.count()
     monkeypatch.setattr(engine, "QUICK_S", 0.5)  # simulated commits are slow
-    monkeypatch.setattr(jobs, "new_id", lambda: f"{next(ids):08}")
-    monkeypatch.setattr(jobs, "wall", made := Clock())
+    monkeypatch.setattr(job_clock, "new_id", lambda: f"{next(ids):08}")
+    monkeypatch.setattr(job_clock, "wall", made := Clock())
     return made
 
 

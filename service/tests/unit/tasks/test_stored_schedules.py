@@ -12,7 +12,7 @@ import pytest
 
 import kvorum
 from kvorum_client import Transaction
-from kvorum_client.recipes import jobs
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks import ScheduleNotFoundError
 from kvorum_client.tasks._stored import schedules, stored_schedules
 from tests.unit.tasks import programs
@@ -26,7 +26,7 @@ START = "2030-01-01T00:00:01+00:00"
 def app(kvorum_tasks, clock, monkeypatch):
     """Its time stands still at `clock.ahead`."""
     clock.ahead = 1_900_000_000.0
-    monkeypatch.setattr(jobs, "wall", lambda: clock.ahead)
+    monkeypatch.setattr(job_clock, "wall", lambda: clock.ahead)
     made = kvorum.Tasks("kvorum://nowhere.invalid/shop")
     made.task(name="echo")(lambda value=None: value)
     return made
@@ -181,7 +181,7 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
     """Requests and rows are counted; an idle worker has nothing to do until the next due time."""
     store, client, echo, seen = app.store, app.connection.db.client, app.tasks["echo"], Counter()
     call, due = schedules.call_of(*echo.job_for([], {}, store.codec)), clock.ahead // DAY * DAY + DAY
-    ask, get_range = Transaction._ask, Transaction._get_range
+    ask, get_range = Transaction._ask, Transaction.read_range
 
     async def asking(*arguments):
         seen.update(requests=1)
@@ -203,7 +203,7 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
         return await app.connection.arun(client.run(stored_schedules.Runner(store, "default").tick)), +seen
 
     monkeypatch.setattr(Transaction, "_ask", asking)
-    monkeypatch.setattr(Transaction, "_get_range", getting)
+    monkeypatch.setattr(Transaction, "read_range", getting)
     await app.connection.arun(client.run(lambda tr: put(tr, range(10))))
     of_ten = await cost()
     for first in range(0, 10_000, 2000):

@@ -13,8 +13,8 @@ import pytest
 
 import kvorum
 from kvorum_client import Transaction, WatchRange
-from kvorum_client._core.topology import Topology
-from kvorum_client.recipes.jobs import Jobs
+from kvorum_client._nodes.topology import Topology
+from kvorum_client.queues.jobs import Jobs
 from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from kvorum_client.tasks._stored import schema
@@ -27,13 +27,13 @@ CANCELLED = json.dumps({"state": "cancelled"}).encode()
 @pytest.fixture
 def rows(monkeypatch):
     """The number of keys that each read of a range has given."""
-    counts, read = [], Transaction._get_range
+    counts, read = [], Transaction.read_range
 
     async def counting(*arguments, **options):
         counts.append(len(pairs := await read(*arguments, **options)))
         return pairs
 
-    monkeypatch.setattr(Transaction, "_get_range", counting)
+    monkeypatch.setattr(Transaction, "read_range", counting)
     return counts
 
 

@@ -481,7 +481,7 @@ class Sleeper:
 
 def count_calls(program):
     """The program's requests from now on by method, and those that fail by their error."""
-    caller, counts = program.db.client._caller, Counter()
+    caller, counts = program.db.client.caller, Counter()
     call = caller.call
 
     async def counted(name, *args, **kwargs):

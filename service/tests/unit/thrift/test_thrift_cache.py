@@ -8,7 +8,7 @@ from kvorum.cache.caches import Caches
 from kvorum.cache.requests import FIRST_WRITE, Reply
 from kvorum.security.accounts import Account, Grant
 from kvorum.thrift.protocol import codec, replies
-from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
+from kvorum_idl.cache import KEYS_MAX, VALUE_BYTES_MAX
 from tests.support.edge_calls import close
 from tests.unit.thrift.conftest import message
 

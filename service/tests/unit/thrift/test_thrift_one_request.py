@@ -10,7 +10,7 @@ from kvorum.core.operations import GrantLease
 from kvorum.core.queues import place_key
 from kvorum.security.accounts import Account, Grant
 from kvorum_client import tuples
-from kvorum_client.database._aio.leases import LOCKS
+from kvorum_client.database.locks.aio import LOCKS
 from kvorum_idl import Operation
 from kvorum_idl.values import HOLDER_BYTES_MAX
 from tests.support.edge_calls import ONE, close, commit, rise

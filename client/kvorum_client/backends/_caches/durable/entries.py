@@ -7,14 +7,14 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import Reserved
+from kvorum_client._base.reserve import Reserved
 from kvorum_client.backends._base.session_keys import SessionName
 from kvorum_client.backends._caches.durable.budget import COUNTER, TINY_BYTES, Budget, priority_of
 from kvorum_client.backends._caches.durable.ledger import note, size_of
 from kvorum_client.backends._caches.durable.sweeper import Sweeper, Write
 from kvorum_client.backends.values import VALUE_BYTES_MAX, Head, Name, Values, _Also, _batches
 from kvorum_client.database import QuotaExceededError, TooLargeError
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence

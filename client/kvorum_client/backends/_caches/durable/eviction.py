@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvorum_client.backends._caches.durable.budget import SMALL_BYTES, TINY_BYTES
 from kvorum_client.backends._caches.durable.ledger import Ledger, size_of
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -15,7 +15,7 @@ from kvorum_client.backends._caches.durable.budget import SMALL_BYTES, TINY_BYTE
 from kvorum_client.backends.values import _ttl_until
 from kvorum_client.database import Versionstamp
 from kvorum_client.tuples import pack, unpack
-from kvorum_idl._clock import wall
+from kvorum_idl.clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

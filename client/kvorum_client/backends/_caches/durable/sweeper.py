@@ -16,14 +16,14 @@ import weakref
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client._toolkit import Inspector
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.backends._base.store_space import UNKNOWN, Space, guess_space
 from kvorum_client.backends._caches.durable.budget import budget_in, free_in, has_room
 from kvorum_client.backends._caches.durable.eviction import Sweep
 from kvorum_client.backends._caches.durable.ledger import PAGE
 from kvorum_client.database import KvorumError, QuotaExceededError
 from kvorum_client.toolkit import on_loop, the_loop
-from kvorum_idl._clock import monotonic, wall
+from kvorum_idl.clock import monotonic, wall
 
 if TYPE_CHECKING:
     from kvorum_client.backends._caches.durable.budget import Budget, Priority

@@ -13,11 +13,11 @@ import re
 import weakref
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import cache_calls, requests_of
+from kvorum_client._calls.cache_templates import requests_of
 from kvorum_client.backends._caches.durable.sweeper import CacheStats
 from kvorum_client.errors import KvorumError
-from kvorum_idl._cache import KEYS_MAX, VALUE_BYTES_MAX
-from kvorum_idl._clock import patched_wall_ms, wall
+from kvorum_idl.cache import KEYS_MAX, VALUE_BYTES_MAX
+from kvorum_idl.clock import patched_wall_ms, wall
 from kvorum_idl.values import COUNTER_LIMIT
 
 if TYPE_CHECKING:
@@ -93,7 +93,7 @@ class MemoryEntries:
 
     def _read(self, method: str, **fields: object) -> Awaitable[Any]:
         fields["cache"], fields["now_ms"] = self._name, patched_wall_ms()
-        return cache_calls(self.db.client).read(method, fields)
+        return self.db.client.cache.read(method, fields)
 
     async def get_many(self, names: Sequence[Name]) -> list[bytes | None]:
         """The values; None for each that is missing."""
@@ -134,7 +134,7 @@ class MemoryEntries:
     async def _write(self, kind: str, names: Sequence[Name], **fields: object) -> Any:
         request = {**self.requests.fields, "type": kind, "keys": [*map(_key, names)], **fields}
         request["now_ms"] = patched_wall_ms()
-        reply = await cache_calls(self.db.client).write(request)
+        reply = await self.db.client.cache.write(request)
         self.stats.evictions += reply.evicted or 0
         return reply
 

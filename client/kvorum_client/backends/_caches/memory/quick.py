@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Self
 
-from kvorum_client._toolkit import Change, Written, cache_calls
+from kvorum_client._calls.cache_templates import Change, Written
 from kvorum_client.backends._base.session_keys import SessionName
 from kvorum_client.backends._caches.interface import BlockingCache
 from kvorum_client.backends._caches.memory.entries import _NO_SUM, MemoryEntries, _is_counter, _key, _ttl_ms
 from kvorum_client.backends._caches.memory.tiers import Tiers
 from kvorum_client.errors import KvorumError
-from kvorum_idl._cache import KEYS_MAX
-from kvorum_idl._clock import patched_wall_ms, wall
+from kvorum_idl.cache import KEYS_MAX
+from kvorum_idl.clock import patched_wall_ms, wall
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Mapping, Sequence
@@ -48,7 +48,7 @@ class MemoryCache(BlockingCache):
     def get_many(self, names: Sequence[Name]) -> list[bytes | None]:
         """The values; None for each that is missing."""
         memory, keys = self._memory, _quick_keys(names)
-        values = cache_calls(memory.db.client).try_get(memory.requests, keys) if keys else None
+        values = memory.db.client.cache.try_get(memory.requests, keys) if keys else None
         if values is None:
             return super().get_many(names)
         for position, value in enumerate(values):
@@ -70,7 +70,7 @@ class MemoryCache(BlockingCache):
             return None
         change = Change(kind, keys, values, _ttl_ms(until), delta)
         try:
-            reply = cache_calls(memory.db.client).try_write(memory.requests, change, self.setup.run)
+            reply = memory.db.client.cache.try_write(memory.requests, change, self.setup.run)
         except self.setup.ignored:
             return Written(changed=None, dropped=range(len(keys)))
         if reply is not None:

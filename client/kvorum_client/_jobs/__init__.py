@@ -1,0 +1,1 @@
+"""What tasks and queues share."""

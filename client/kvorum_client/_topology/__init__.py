@@ -1,1 +1,0 @@
-"""Asks the nodes what the core needs to know, and carries its choices out."""

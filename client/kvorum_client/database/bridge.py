@@ -1,0 +1,160 @@
+"""Runs the coroutines of a recipe for a caller without asyncio; `toolkit` says what they may await."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+
+from kvorum_client._base.inline import here
+from kvorum_client.database.blocking import Database
+from kvorum_client.database.locks.blocking import Lock
+from kvorum_client.database.transactions.aio import AsyncTransaction
+from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+
+    from kvorum_client.database.locks.aio import AsyncLock
+    from kvorum_client.database.opening.loop_thread import LoopThread
+
+T = TypeVar("T")
+
+_Errand: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseException | None]]]"
+"""A function for the caller's thread, and where its result or its exception goes."""
+
+_errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
+
+
+class Bridge:
+    """Runs a recipe's coroutines on a blocking `Database`, for callers without asyncio. Also works after a fork."""
+
+    def __init__(self, db: Database) -> None:
+        given: object = db
+        if not isinstance(given, Database):
+            msg = f"this needs what connect gives (with connect_async, take the Async class), not {type(db).__name__}"
+            raise TypeError(msg)
+        self._blocking = db
+        self.db = db.db
+        """The `AsyncDatabase` for the recipe's coroutines."""
+
+    @property
+    def thread(self) -> LoopThread:
+        """The background thread that runs kvorum's event loop in this process."""
+        return self._blocking._thread  # noqa: SLF001 - of this package
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine that awaits no `handler`, and return its result. It runs in this thread where possible."""
+        return self.thread.run(work)
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the background event loop, and return its result. An interrupt cancels the coroutine."""
+        return self.thread.call(work)
+
+    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the background event loop, and await its result from any event loop."""
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.thread.loop))
+
+    def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+        """Return a blocking iterator over an async one, which runs on the background loop. Not usable after a fork."""
+        thread = self.thread
+
+        async def following() -> list[T]:
+            async for item in items:
+                return [item]
+            return []
+
+        while found := thread.call(following()):
+            yield found[0]
+
+    def lock(self, lock: AsyncLock) -> Lock:
+        """Wrap an `AsyncLock` as a blocking `Lock`."""
+        return Lock(lock, self.thread)
+
+    def drive(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine that awaits a `handler`, and return its result. It must not await one inside `on_loop`."""
+        thread = self.thread
+        if thread.selector is not None:
+            return thread.run(work)
+        task, errands = thread.call(_begin(work))  # beside gevent, and on Windows
+        try:
+            while (errand := thread.call(errands.get())) is not None:
+                function, answer = errand
+                try:
+                    outcome: tuple[Any, BaseException | None] = function(), None
+                except BaseException as problem:  # noqa: BLE001 - raised in the logic
+                    outcome = None, problem
+                thread.loop.call_soon_threadsafe(_answer, answer, outcome)
+        except BaseException:
+            thread.call(_cancel(task))
+            raise
+        result, raised = task.result()
+        if raised is not None:
+            raise raised
+        return cast("T", result)
+
+    def handler(self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
+        """
+        Wrap a blocking function for a coroutine to await.
+
+        It runs in the thread of `drive`, with a blocking ``tr``.
+        """
+
+        def blocking(*arguments: Any) -> T:
+            result = function(
+                *(Transaction(a, OneAtATime(self.thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
+            )
+            if inspect.iscoroutine(result) or inspect.isgenerator(result):
+                result.close()
+                msg = f"{function!r} is async or a generator: pass an ordinary function, or use connect_async"
+                raise TypeError(msg)
+            return result
+
+        async def awaited(*arguments: Any) -> T:
+            host = here.host
+            if host is None:
+                return await _send(lambda: blocking(*arguments))
+            try:
+                here.host = None  # the function may run an event loop of its own
+                return blocking(*arguments)
+            finally:
+                here.host = host
+
+        return awaited
+
+
+async def _outcome(work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | None]:
+    """A task that ended with a handler's SystemExit would end its event loop."""
+    try:
+        return await work, None
+    except BaseException as problem:  # noqa: BLE001 - raised in the caller's thread
+        return None, problem
+
+
+async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], asyncio.Queue[_Errand | None]]:
+    errands: asyncio.Queue[_Errand | None] = asyncio.Queue()
+    _errands.set(errands)
+    task = asyncio.create_task(_outcome(work))
+    task.add_done_callback(lambda _: errands.put_nowait(None))
+    return task, errands
+
+
+async def _cancel(task: asyncio.Task[Any]) -> None:
+    """Wait until it has given up what it holds: the program may close the database next."""
+    task.cancel()
+    await asyncio.wait((task,))
+
+
+async def _send(function: Callable[[], T]) -> T:
+    answer: asyncio.Future[tuple[T, BaseException | None]] = asyncio.get_running_loop().create_future()
+    _errands.get().put_nowait((function, answer))
+    result, problem = await answer
+    if problem is not None:
+        raise problem
+    return result
+
+
+def _answer(answer: asyncio.Future[T], outcome: T) -> None:
+    if not answer.done():
+        answer.set_result(outcome)

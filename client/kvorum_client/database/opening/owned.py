@@ -1,0 +1,76 @@
+"""The client that `connect` makes, and that no program has to look after."""
+
+from __future__ import annotations
+
+import os
+import weakref
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvorum_client._api.client import KvorumClient
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+
+    from kvorum_client._calls.watch import Watch
+    from kvorum_client._transactions.transaction import Transaction
+
+T = TypeVar("T")
+
+_clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
+
+
+class OwnedClient(KvorumClient):
+    """
+    Closes its connections when nothing refers to it any more, and makes new ones in a forked child or on a new loop.
+
+    A database, its subspaces, and all that they hand out refer to it; connections and their tasks must not.
+    """
+
+    def __init__(self, endpoints: Sequence[str], **options: Any) -> None:
+        self._arguments = endpoints, options
+        self._open()
+        _clients.add(self)
+
+    def _open(self) -> None:
+        endpoints, options = self._arguments
+        super().__init__(endpoints, **options)
+        self._when_dropped(self.caller.abandon)
+        moments, contention = self._moments, self._contention
+
+        def forget() -> None:
+            moments.forget()
+            contention.forget()
+
+        self.caller.on_new_loop = forget
+
+    def _when_dropped(self, function: Callable[[], None]) -> weakref.finalize[[], OwnedClient]:
+        finalizer = weakref.finalize(self, function)
+        finalizer.atexit = False
+        return finalizer
+
+    def reopen(self) -> None:
+        """Become another client. What the parent has begun keeps the parent's connections, and refuses to go on."""
+        if not self.caller.closed:
+            self._open()
+
+    def watch(self, *arguments: Any, **options: Any) -> Watch:
+        """See `KvorumClient.watch`."""
+        return self._kept_open_by(super().watch(*arguments, **options))
+
+    def transaction(self, *, timeout_s: float | None = None) -> Transaction:
+        """See `KvorumClient.transaction`."""
+        return self._kept_open_by(super().transaction(timeout_s=timeout_s))
+
+    def _kept_open_by(self, user: T) -> T:
+        vars(user)["_owner"] = self
+        return user
+
+
+def after_fork() -> None:
+    """Give every client of a forked child connections of its own."""
+    for client in list(_clients):
+        client.reopen()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=after_fork)

@@ -1,0 +1,1 @@
+"""Transactions on keys and values of any type, with and without asyncio."""

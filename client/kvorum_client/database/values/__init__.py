@@ -1,0 +1,1 @@
+"""What programs pass to a database, and its form in bytes."""
