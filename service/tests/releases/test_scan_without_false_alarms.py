@@ -54,10 +54,20 @@ def start_scanning(node):
 async def upgrade(cluster):
     for number, node in enumerate(cluster.nodes):
         assert await asyncio.to_thread(node.stop) == 0
+        if number == 0:
+            mixed_since_ms = time.time() * 1000
         start_scanning(node)
         await cluster.ready()
         if number == 1:
-            await next_scan(cluster.nodes)
+            await eventually(lambda: leads_two_scans(cluster), "scans beside an old node")
+            await eventually(lambda node=node: "has scanned its data" in node.last_words, "a check of its own data")
+            assert (scan_of(node)["last_complete"] or {}).get("time_ms", 0) < mixed_since_ms
+
+
+async def leads_two_scans(cluster):
+    if await cluster.leader() is cluster.nodes[2]:
+        await ask(cluster.nodes[2], "leader/move", node_id=0)
+    return scan_of(cluster.nodes[0])["incomplete"] >= 2
 
 
 async def install_snapshot(cluster):
