@@ -10,13 +10,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 
 import pytest
+import rocksdict
 
 import kvorum
 from kvorum.config.settings import Cluster, Expiry, Mvcc
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_client._base.reserve import Reserved
-from tests.releases.released import FIFTH, output
 from tests.support.harness import DEFAULT_SEGMENTS, says
 from tests.support.harness import kvorum as command
 from tests.support.volumes import fill, small_volume
@@ -143,20 +143,28 @@ def test_full_volume_takes_sessions_within_its_reserve_and_still_heals(volume, r
         until(lambda: takes(db, 4), "writes are taken again")
 
 
-FILL = """
-import os, sys, kvorum
-with kvorum.connect(sys.argv[1]) as db:
-    for number in range(150):
-        db.set(("page", number), os.urandom(300_000))
-"""
+def merge_into_one_table(store):
+    """As releases up to 0.5.0 left a store. Such a table is too large to be recorded."""
+    options = rocksdict.Options(raw_mode=True)
+    options.set_target_file_size_base(64 * MEBIBYTE)
+    with rocksdict.Rdict(str(store), options, column_families={"default": options}) as rows:
+        compaction = rocksdict.CompactOptions()
+        compaction.set_bottommost_level_compaction(rocksdict.BottommostLevelCompaction.force())
+        rows.compact_range(None, None, compaction)
+    assert max(table.stat().st_size for table in store.glob("*.sst")) > 40 * MEBIBYTE
 
 
 @pytest.mark.extended
 def test_directory_of_an_earlier_release_heals_although_its_table_fits_no_merge(tmp_path, retain):
-    """0.5.0 has left a table of 43 MiB, and 12 MiB are free. What is not deleted takes 6 MiB."""
+    """The table has 43 MiB, and 12 MiB are free. What is not deleted takes 6 MiB."""
+    with kvorum.connect(f"file:{tmp_path}/cache?values=bytes&timeout=60") as db:
+        for number in range(150):
+            db.set(("page", number), VALUES.randbytes(300_000))
+    (current,) = (tmp_path / "cache").rglob("CURRENT")
+    merge_into_one_table(current.parent)
     with small_volume(tmp_path / "volume", 100 * MEBIBYTE) as volume:
         url = f"file:{volume}/cache?values=bytes&timeout=60"
-        output([*FIFTH.python, "-c", FILL, url])
+        shutil.copytree(tmp_path / "cache", volume / "cache")
         fill(volume, leave=MEBIBYTE)
         kvorum.connect(url).close()  # which trims the log
         fill(volume, leave=12 * MEBIBYTE)

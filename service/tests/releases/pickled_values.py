@@ -1,4 +1,4 @@
-"""Prints, as JSON, a pickle of each public value class of a release, and what the value shows. From 0.12.0 on."""
+"""Prints, as JSON, a pickle of each public value class of a release, and what the value shows."""
 
 import dataclasses
 import inspect

@@ -58,8 +58,7 @@ async def write_archive(release: Release, folder: Path) -> dict:
         await cluster.serve()
         command("set", "tea", "3", "--url", f"kvorum://{node.endpoint}/shop")
         with archiving(release, node, prefix, *promise):
-            if release.has_fences:
-                await fences.fence(node, fences.IN_LOG)
+            await fences.fence(node, fences.IN_LOG)
             change("plain", "set", "wine", "9")
         command("set", "elsewhere", "without an archiver")
         with archiving(release, node, prefix, *promise, *encrypted):

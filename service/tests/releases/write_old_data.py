@@ -1,5 +1,5 @@
 """
-Has a release write the data that test_old_data.py opens: cd service; python -m tests.releases.write_old_data RELEASE.
+Has the previous release write the data that tests open: cd service; python -m tests.releases.write_old_data.
 
 Its clock is set back by two years, so every TTL in the data is long past by the wall clock, and the tests don't change
 their meaning as the files age. Write the files of a release once: they stand for the data that its users have.
@@ -21,7 +21,7 @@ from pyrage import x25519
 
 from kvorum.testing import Process
 from tests.releases import fences
-from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
+from tests.releases.released import FIXTURES, HERE, PREVIOUS, ROOT, Release, output
 from tests.releases.write_archive import write_archive
 from tests.releases.write_findings import write_findings
 from tests.releases.write_notes import write_notes
@@ -46,7 +46,7 @@ with contextlib.suppress(ImportError):
     kvorum_idl.clock._time_ns = lambda: time.time_ns()
 {TWO_YEARS_AGO}"""
 """
-From 0.7.0 on, no patch of `time` reaches a node's clock. The node of a `file:` database keeps the true date: a process
+No patch of `time` reaches a node's clock. The node of a `file:` database keeps the true date: a process
 that the release starts by itself could take the database over, and two years would pass at once.
 """
 
@@ -57,17 +57,14 @@ def back_then(release: Release, *arguments: object, **environment: str) -> str:
 
 def begin(release: Release, url: str) -> None:
     back_then(release, HERE / "program.py", "begin", url, release)
-    if release.has_recipes:
-        back_then(release, HERE / "shop.py", "begin", url)
+    back_then(release, HERE / "shop.py", "begin", url)
 
 
 def crash(release: Release, url: str, **environment: str) -> dict:
     """What the programs saw before they died."""
-    found = {}
-    if release.has_recipes:
-        found["shop"] = json.loads(back_then(release, HERE / "shop.py", "crash", url, **environment))
-    return found | {
-        "contents": json.loads(back_then(release, HERE / "program.py", "crash", url, release, **environment))
+    return {
+        "shop": json.loads(back_then(release, HERE / "shop.py", "crash", url, **environment)),
+        "contents": json.loads(back_then(release, HERE / "program.py", "crash", url, release, **environment)),
     }
 
 
@@ -101,27 +98,24 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     try:
         await cluster.serve()
         begin(release, f"kvorum://{endpoints}")
-        if release.has_fences:
-            await fences.fence(first, fences.IN_STORE)
+        await fences.fence(first, fences.IN_STORE)
         command("wal compact")
         for node in cluster.nodes:
             node.stop()
         await cluster.serve()
         found = {"version_before_changes": (await first.call(get_read_version())).fields[1], "tokens": {}}
-        if release.has_fences:
-            await fences.fence(first, fences.IN_LOG)
-        if release is not FIRST:
-            found["tokens"]["ana"] = command("user add ana")
-            for line in ("role add readers", "grant readers read app", "grant ana --role readers"):
-                command(line)
-            found["tokens"]["admin"] = command("access close")
-        token = {"KVORUM_TOKEN": found["tokens"]["admin"]} if found["tokens"] else {}
+        await fences.fence(first, fences.IN_LOG)
+        found["tokens"]["ana"] = command("user add ana")
+        for line in ("role add readers", "grant readers read app", "grant ana --role readers"):
+            command(line)
+        found["tokens"]["admin"] = command("access close")
+        token = {"KVORUM_TOKEN": found["tokens"]["admin"]}
         found |= crash(release, f"kvorum://{endpoints}", **token)
-        headers = {"Authorization": f"Bearer {token['KVORUM_TOKEN']}"} if token else {}
+        headers = {"Authorization": f"Bearer {token['KVORUM_TOKEN']}"}
         request = urllib.request.Request(f"http://127.0.0.1:{first.port - 1000}/snapshot", headers=headers)
         with urllib.request.urlopen(request) as snapshot:
             (folder / "data" / "backup.snapshot").write_bytes(snapshot.read())
-        if release.has_recipes and nodes > 1:
+        if nodes > 1:
             found["identity"] = write_copies(release, endpoints, **token)
         cluster.kill()
     finally:
@@ -161,9 +155,7 @@ def with_frameworks(release: Release, venv: str, script: Path, *arguments: str, 
 
 def write_backends(release: Release, folder: Path) -> dict:
     found = with_frameworks(release, "frameworks", HERE / "backends.py", f"file:{folder}/data")
-    if release.has_celery:
-        found |= with_frameworks(release, "frameworks", HERE / "caches.py", f"file:{folder}/data")
-    return found
+    return found | with_frameworks(release, "frameworks", HERE / "caches.py", f"file:{folder}/data")
 
 
 def write_celery(release: Release, folder: Path) -> dict:
@@ -195,41 +187,31 @@ def wanted(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return None if Path(member.name).name.startswith("LOG") else member
 
 
-def main(name: str) -> None:
-    (release,) = (release for release in EARLIER if release.name == name)
+def main(release: Release) -> None:
     fork_server.enabled = False  # the clock must be set back before the release is imported
-    target = FIXTURES / name
-    target.mkdir(exist_ok=True)
+    target = FIXTURES / release.name
+    target.mkdir()
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(temporary)
         expected = {
             kind: asyncio.run(write_nodes(release, folder / kind, nodes))
             for kind, nodes in (("standalone", 1), ("cluster", 3))
         }
-        if release is not FIRST:
-            expected["file"] = write_file_database(release, folder / "file")
-        if release.has_recipes:
-            expected["backends"] = write_backends(release, folder / "backends")
-        if release.has_tasks:
-            expected["tasks"] = write_tasks(release, folder / "tasks", "mailer", slots=2)
-            expected["archive"] = asyncio.run(write_archive(release, folder / "archive"))
-        if release.has_workflows:
-            expected["workflows"] = write_tasks(release, folder / "workflows", "orders", slots=4)
-        if release.has_starts:
-            expected["restarts"] = write_tasks(release, folder / "restarts", "restarts", slots=2)
-        if release.has_celery:
-            expected["celery"] = write_celery(release, folder / "celery")
-        if release.has_notes:
-            expected["notes"] = write_three_nodes(release, folder / "notes", write_notes)
-        if release.has_findings:
-            expected["findings"] = write_relocated_findings(release, folder / "findings")
+        expected["file"] = write_file_database(release, folder / "file")
+        expected["backends"] = write_backends(release, folder / "backends")
+        expected["tasks"] = write_tasks(release, folder / "tasks", "mailer", slots=2)
+        expected["archive"] = asyncio.run(write_archive(release, folder / "archive"))
+        expected["workflows"] = write_tasks(release, folder / "workflows", "orders", slots=4)
+        expected["restarts"] = write_tasks(release, folder / "restarts", "restarts", slots=2)
+        expected["celery"] = write_celery(release, folder / "celery")
+        expected["notes"] = write_three_nodes(release, folder / "notes", write_notes)
+        expected["findings"] = write_relocated_findings(release, folder / "findings")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
-    if release.has_verdicts:
-        (target / "pickles.json").write_text(back_then(release, HERE / "pickled_values.py") + "\n")
+    (target / "pickles.json").write_text(back_then(release, HERE / "pickled_values.py") + "\n")
     (target / "expected.json").write_text(json.dumps(expected, indent=1) + "\n")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    main(PREVIOUS)
