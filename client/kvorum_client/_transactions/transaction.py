@@ -247,7 +247,7 @@ class Transaction:
                 self.caller.news += 1
         return self._read_version
 
-    async def send_read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+    async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
         if self._read_version is None and takes_one_request(self.caller):
             skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
@@ -359,7 +359,7 @@ class Transaction:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._begin_read((name, key, key + b"\x00"))
             fields = {"column_family": family, "keys_only": keys_only}
-            for key, found in zip(asked, await look_up(self.send_read, asked, fields), strict=True):
+            for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
                 if conflict:
                     self._conflicts.add_key(name, key)
                 values[key] = pending[key].over((found.value or b"") if found.found else None)
@@ -374,7 +374,7 @@ class Transaction:
         return await self._stored(key, family)
 
     async def _stored(self, key: bytes, family: str | None) -> bytes | None:
-        reply = await self.send_read("snapshotGet", {"key": key, "column_family": family}, family)
+        reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
         return reply.value if reply is not None and reply.found else None
 
     def size(self) -> tuple[int, int]:
@@ -409,9 +409,9 @@ class Transaction:
     async def read_range(
         self,
         begin: Data,
-        end: Data | None,
-        limit: int | None,
-        family: str | None,
+        end: Data | None = None,
+        limit: int | None = None,
+        family: str | None = None,
         *,
         reverse: bool,
         conflict: bool,
@@ -444,7 +444,7 @@ class Transaction:
                 "reverse": reverse or None,
                 "column_family": family,
             }
-            reply = await self.send_read("getKeys" if keys_only else "snapshotGetRange", fields, family)
+            reply = await self._read("getKeys" if keys_only else "snapshotGetRange", fields, family)
             if reply is None:
                 read.feed((), None)
                 continue
@@ -490,7 +490,7 @@ class Transaction:
         ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
         self.scopes.write(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends), self.given)
 
-    def set_plain(self, key: bytes, value: bytes) -> None:
+    def _set_plain(self, key: bytes, value: bytes) -> None:
         """Do `set` without options, for a key and a value that need no check."""
         self._must_be_open()
         self.scopes.write(struct_type("Operation")("set", key, value), self.given)

@@ -30,7 +30,7 @@ class _Heirloom:
 
 def _join(url: str, places: list[Address]) -> _Heirloom:
     global is_on, whole
-    if not is_on and any(not each.caller.closed for each in owned._clients):  # noqa: SLF001 - of this package
+    if not is_on and any(not each.caller.closed for each in owned.clients):
         msg = "a database was opened before the tests were isolated: open it later, as in models.py or ready()"
         raise RuntimeError(msg)
     is_on, whole, real[:] = True, url, places
@@ -60,7 +60,7 @@ def redirected(url: str | None) -> Address:
 async def refresh_mirrors() -> None:
     """Have this loop's mirrors of databases in this process take in all writes."""
     feed: Any
-    for feed in [*mirror_feed._running]:  # noqa: SLF001 - of this package
+    for feed in [*mirror_feed.running]:
         is_here = isinstance(feed, mirror_feed.Feed) and feed.loop is asyncio.get_running_loop()
         if is_here and not feed.caller.closed and hasattr(feed.caller, "_node"):
             await feed.refresh()

@@ -58,7 +58,7 @@ class Taker:
     """
 
     def __init__(self, client: KvorumClient, stored: jobs.Jobs, ttl: float, stop: Stop, *, ahead: bool) -> None:
-        self._client, self._jobs, self._ttl, self._stop = client, stored, ttl, stop
+        self._client, self._jobs, self._ttl, self.stop = client, stored, ttl, stop
         self.process = os.getpid()
         self.loop = the_loop()
         self._lease: KeptLease | None = None
@@ -102,7 +102,7 @@ class Taker:
         end = math.inf if wait_s is None else monotonic() + wait_s
         outage = Outage(self._client, "a worker waits for the cluster: %s")
         give_up_at = end
-        while not self._stop.is_set:
+        while not self.stop.is_set:
             try:
                 if (job := await self._next()) is not None or monotonic() >= end:
                     return job
@@ -237,8 +237,8 @@ class Taker:
 
     async def pause(self, seconds: float) -> bool:
         """Wait before a call is repeated; False if the worker is stopped."""
-        await on_loop(self._stop.wait(seconds))
-        return not self._stop.is_set
+        await on_loop(self.stop.wait(seconds))
+        return not self.stop.is_set
 
     async def persist(self, step: Callable[[Transaction], Awaitable[object]]) -> None:
         """Commit a step that does no harm if it is repeated, through any outage."""
@@ -247,7 +247,7 @@ class Taker:
             try:
                 await self._client.run(step)
             except KvorumError as problem:
-                if self._stop.is_set or not outage.waits_out(problem):
+                if self.stop.is_set or not outage.waits_out(problem):
                     raise
                 await sleep(outage.pause_s(problem))
             else:
@@ -282,7 +282,7 @@ class Taker:
             until_due = self._due - job_clock.wall()
             left = min(end - monotonic(), until_due if until_due == math.inf else min(until_due + 0.001, CLOCK_S))
             try:
-                await self._stop.wait(None if left == math.inf else left, partial(self._news, self._watch))
+                await self.stop.wait(None if left == math.inf else left, partial(self._news, self._watch))
             except KvorumError:
                 self._close_watch()
                 raise

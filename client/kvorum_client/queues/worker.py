@@ -58,7 +58,7 @@ class Worker:
 
     def _say_why(self) -> None:
         """An error says it by itself. A program that has asked for the end needs no warning."""
-        stop = self._taker._stop  # noqa: SLF001 - of this package
+        stop = self._taker.stop
         if stop.is_signalled:
             log_thread.say(f"queue {self._name!r}: the worker ends because of a signal")
         else:

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-_clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
+clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
 
 
 class OwnedClient(KvorumClient):
@@ -29,7 +29,7 @@ class OwnedClient(KvorumClient):
     def __init__(self, endpoints: Sequence[str], **options: Any) -> None:
         self._arguments = endpoints, options
         self._open()
-        _clients.add(self)
+        clients.add(self)
 
     def _open(self) -> None:
         endpoints, options = self._arguments
@@ -68,7 +68,7 @@ class OwnedClient(KvorumClient):
 
 def after_fork() -> None:
     """Give every client of a forked child connections of its own."""
-    for client in list(_clients):
+    for client in list(clients):
         client.reopen()
 
 

@@ -165,7 +165,7 @@ class AsyncTransaction(AsyncReadTransaction):
     ) -> None:
         """Set the value of a key at the commit. The options are those of `AsyncDatabase.set`."""
         if ttl is None and lease is None and not keep_ttl:
-            self.client.set_plain(self.space.pack(key), encode_value(self.codec, key, value))
+            self.client._set_plain(self.space.pack(key), encode_value(self.codec, key, value))  # noqa: SLF001 - encoded here
             return
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
@@ -228,4 +228,4 @@ def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], e
         if ends:
             transaction.set(packed, encoded, **ends)
         else:
-            transaction.set_plain(packed, encoded)
+            transaction._set_plain(packed, encoded)  # noqa: SLF001 - encoded here

@@ -47,7 +47,7 @@ FORK_SILENCE_S: Final = 2.0
 FORK_REFUSED_S: Final = 0.25
 """The same if no address takes a connection. One address may lead to several nodes, so it gets a few tries."""
 
-_running: Final[set[object]] = set()
+running: Final[set[object]] = set()
 """In a forked child also the parent's tasks: collecting those would close the parent's connections."""
 
 
@@ -110,7 +110,7 @@ class Feed:
         if self.is_adrift:
             self.caller.bind(loop := asyncio.get_running_loop())
             if self._process != os.getpid():
-                _running.add((self._keeper, self._watcher))
+                running.add((self._keeper, self._watcher))
             else:
                 self._cancel()
             self._refreshed_at, self.loop = loop.time() - self.age, loop
@@ -164,7 +164,7 @@ class Feed:
             self.loop = steady(asyncio.get_running_loop())
             self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
             self._keeper.add_done_callback(self._keeper_ended)
-            _running.add(self)
+            running.add(self)
 
     def _keeper_ended(self, keeper: asyncio.Task[None]) -> None:
         """A loop that cancels all tasks is mostly about to close, and would abandon new ones. So wait and see."""
@@ -184,7 +184,7 @@ class Feed:
         self.closed = True
         self.state = ClientClosedError("the mirror or its database is closed")
         if self._process == os.getpid():
-            _running.discard(self)
+            running.discard(self)
             self._cancel()
 
     def _cancel(self) -> None:

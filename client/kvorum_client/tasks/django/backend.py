@@ -119,11 +119,11 @@ class KvorumBackend(BaseTaskBackend):
         """Enqueue a job and return its ``TaskResult``. By default, an open SQL transaction must commit first."""
 
         def tell(job: JobInfo) -> None:
-            task_enqueued.send(type(self), task_result=self._result(task, job))
+            task_enqueued.send(type(self), task_result=self.task_result(task, job))
 
-        return self._result(task, self.task_for(task).submit(self._plain(args), self._plain(kwargs), tell))
+        return self.task_result(task, self.task_for(task).submit(self.plain(args), self._plain(kwargs), tell))
 
-    def _plain(self, value: Any) -> Any:
+    def plain(self, value: Any) -> Any:
         """Django allows numbers as the keys of a dict, and leaves it to JSON to make strings of them."""
         value = normalize_json(value)
         return json.loads(json.dumps(value)) if self.app.store.codec is codec_named("json") else value
@@ -137,9 +137,9 @@ class KvorumBackend(BaseTaskBackend):
         if (task := find_task(job.task)) is None:
             msg = f"{result_id} is a job of {job.task!r}, which is no task of django.tasks here"
             raise TaskResultDoesNotExist(msg)
-        return self._result(task, job)
+        return self.task_result(task, job)
 
-    def _result(self, task: Any, job: JobInfo) -> Any:
+    def task_result(self, task: Any, job: JobInfo) -> Any:
         run_after = datetime.fromisoformat(job.meta["run_after"]) if "run_after" in job.meta else None
         # `using` would refuse a queue that the settings have lost since.
         task = _with(task.using(), backend=self.alias, queue_name=job.queue, priority=job.priority, run_after=run_after)
@@ -191,12 +191,12 @@ class _Runner(SiteTask[..., Any]):
     def _start(self) -> Any:
         job = current_job()
         assert job is not None
-        result = self._backend._result(self._task, job)  # noqa: SLF001 - of this module
+        result = self._backend.task_result(self._task, job)
         task_started.send_robust(type(self._backend), task_result=result)
         return result
 
     def _succeed(self, result: Any, value: Any) -> Any:
-        value = self._backend._plain(value)  # noqa: SLF001 - of this module
+        value = self._backend.plain(value)
         with contextlib.suppress(TypeError, ValueError, TooLargeError):
             stored_result(self.app.store.codec, value)
             # A value that cannot be stored fails the job once it is returned, and `send_failed` tells of that.
@@ -207,7 +207,7 @@ class _Runner(SiteTask[..., Any]):
         """See `SiteTask.send_failed`. Django's own receiver logs the exception that is being handled."""
         record, problem, frames = failure.record, failure.problem, failure.problem.__traceback__
         arguments = inline(record, "arguments") or self.app.job(record["id"]).info().stored_arguments
-        result = self._backend._result(self._task, JobInfo(record, self.app.store.codec, arguments))  # noqa: SLF001 - as above
+        result = self._backend.task_result(self._task, JobInfo(record, self.app.store.codec, arguments))
         errors = [_error(failure.outcome.error_type, failure.outcome.error)]
         try:
             raise problem

@@ -26,7 +26,7 @@ from tests.unit.database.simulation import simulated
 @pytest.fixture
 def pages(monkeypatch):
     """The bytes of each page of pairs that a transaction has read."""
-    sizes, read = [], Transaction.send_read
+    sizes, read = [], Transaction._read
 
     async def counted(self, method, *arguments):
         reply = await read(self, method, *arguments)
@@ -34,7 +34,7 @@ def pages(monkeypatch):
             sizes.append(sum(len(pair.value) for pair in reply.key_values))
         return reply
 
-    monkeypatch.setattr(Transaction, "send_read", counted)
+    monkeypatch.setattr(Transaction, "_read", counted)
     return sizes
 
 
