@@ -140,6 +140,7 @@ class KvorumBackend(BaseTaskBackend):
         return self.task_result(task, job)
 
     def task_result(self, task: Any, job: JobInfo) -> Any:
+        """The ``TaskResult`` that Django shows for a job."""
         run_after = datetime.fromisoformat(job.meta["run_after"]) if "run_after" in job.meta else None
         # `using` would refuse a queue that the settings have lost since.
         task = _with(task.using(), backend=self.alias, queue_name=job.queue, priority=job.priority, run_after=run_after)
