@@ -12,7 +12,7 @@ from kvorum_client import _former
 from kvorum_client._api.client import KvorumClient
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._calls.watch import Watch
-from kvorum_client._connections.pool import Connector, split_endpoint
+from kvorum_client._connections.pool import Connector
 from kvorum_client._connections.tls import Tls
 from kvorum_client._connections.tokens import Token
 from kvorum_client._transactions.transaction import SnapshotReads, Transaction
@@ -95,7 +95,6 @@ __all__ = [
     "WatchEvent",
     "WatchRange",
     "WrongPortError",
-    "split_endpoint",
 ]
 
 _former.keep_former_paths()

@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 from opentelemetry import metrics, trace
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
-from kvorum_client._connections.pool import split_endpoint
 from kvorum_client.observer import Observer
 from kvorum_idl.clock import perf_counter
+from kvorum_idl.endpoints import DEFAULT_PORT, split_endpoint
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
 
     from kvorum_client.errors import KvorumError
 
-DEFAULT_PORT: Final = 9090
 SECONDS: Final = (0.001, 0.005, 0.01, 0.05, 0.1, 0.5, 1.0, 5.0, 10.0)
 """Bounds of the histogram, as the conventions want them."""
 

@@ -639,7 +639,11 @@ def test_client_endpoints_that_cannot_be_are_refused(endpoints):
     [
         ("http://localhost:9090", "write host:port, without http://"),
         ("a:1 b:1", "separate endpoints by commas"),
-        ("a:1,b:1", "in Python as items of a list"),
+        ("a:1,b:1", "in a list each with quotes of its own"),
+        ("a,b:1", "separate endpoints by commas"),
+        ("::1", "an IPv6 address stands in brackets"),
+        ("::1:9090", "an IPv6 address stands in brackets"),
+        ("ana:hunter2@a:1", r"^(?!.*hunter2).*without a login"),
     ],
 )
 def test_client_endpoint_in_another_form_is_refused_with_the_right_one(endpoint, advice):

@@ -12,9 +12,9 @@ import pytest
 import trustme
 
 from kvorum_client import KvorumClient, Tls, UnavailableError
-from kvorum_client._connections.pool import split_endpoint
 from kvorum_client._connections.tls import connect_tls
 from kvorum_client.database.opening.url import parse
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from pathlib import Path

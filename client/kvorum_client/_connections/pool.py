@@ -13,8 +13,7 @@ import asyncio
 import contextlib
 import copy
 import math
-import re
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import TYPE_CHECKING, Protocol, cast
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.retry import Deadline
@@ -26,6 +25,7 @@ from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # no
 from kvorum_client._connections.line import Lines
 from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     import selectors
@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from kvorum_client._connections.dialling import Monitor
     from kvorum_client._connections.tokens import Token
     from kvorum_client._nodes.address import Address
-
-_BETWEEN_ENDPOINTS: Final = re.compile(r"[\s,;]")
 
 
 class Connector(Protocol):
@@ -46,32 +44,6 @@ class Connector(Protocol):
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         """Connect and return what `asyncio.loop.create_connection` returns."""
         ...
-
-
-def split_endpoint(endpoint: str) -> tuple[str, int]:
-    """
-    Split ``host:port`` or ``[v6]:port`` into the host and the port.
-
-    Raises:
-        ValueError: The endpoint has neither form.
-    """
-    if "://" in endpoint:
-        shown = hide_secrets(endpoint)
-        text = f"endpoint {shown!r}: write host:port, without {shown.partition('://')[0].strip()}://"
-        raise ValueError(text)
-    if ":" in endpoint.rpartition("@")[0]:
-        text = f"endpoint {hide_secrets(endpoint)!r}: write host:port, without a login"
-        raise ValueError(text)
-    if _BETWEEN_ENDPOINTS.search(endpoint.strip()):
-        shown = hide_secrets(endpoint)
-        text = f"endpoint {shown!r} is more than one: separate endpoints by commas, in Python as items of a list"
-        raise ValueError(text)
-    host, separator, port = endpoint.strip().rpartition(":")
-    host = host.removeprefix("[").removesuffix("]")
-    if not separator or not host or not port.isdigit() or not 0 < int(port) < 65536:
-        text = f"endpoint {hide_secrets(endpoint)!r} is not host:port"
-        raise ValueError(text)
-    return host, int(port)
 
 
 class NodePool:
@@ -101,7 +73,11 @@ class NodePool:
         connector: Connector,
         token: Token | None = None,
     ) -> None:
-        host, port = split_endpoint(endpoint := address.endpoint)
+        try:
+            host, port = split_endpoint(endpoint := address.endpoint)
+        except ValueError as problem:
+            text = f"endpoint {hide_secrets(endpoint)!r}: {problem}"
+            raise ValueError(text) from None
         self.endpoint, self.address, self._on_failure = endpoint, address, monitor.on_failure
         self._connections_max, self._in_flight_max = connections_max, in_flight_max
         self._connections: list[Connection] = []

@@ -7,10 +7,8 @@ It is never shown in errors or by ``repr``, and goes only over connections that 
 from __future__ import annotations
 
 import ipaddress
-import json
 import math
 import os
-import re
 import socket
 import ssl
 from pathlib import Path
@@ -19,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.errors import PermissionDeniedError
 from kvorum_idl.clock import monotonic
+from kvorum_idl.text import clean, clean_path, decode_text
 
 if TYPE_CHECKING:
     import asyncio
@@ -33,17 +32,6 @@ LOOK_S: Final = 10.0
 """How often a file is read again; Kubernetes renews tokens when a fifth of their time is left."""
 
 _FLAW: Final = "a token is one line of ASCII characters, and this is something else"
-
-BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
-_VALUE: Final = re.compile(rf"""{BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{BLANK}""", re.DOTALL)
-
-
-def clean(value: str) -> str:
-    """The value of a variable, without the spaces, quotes, comment and byte order mark that no shell has removed."""
-    found = _VALUE.fullmatch(value)
-    assert found is not None
-    assert found.lastindex is not None
-    return found[found.lastindex].strip()
 
 
 def _token_in(text: str) -> str:
@@ -75,8 +63,7 @@ class Token:
     @classmethod
     def of_environment(cls) -> Token | None:
         """Return the token from KVORUM_TOKEN_FILE, KVORUM_TOKEN or the pod's ServiceAccount, in that order; or None."""
-        said = os.environ.get(FILE_VARIABLE, "")
-        if file := said if os.path.exists(said) else clean(said):  # noqa: PTH110 - never raises
+        if file := clean_path(os.environ.get(FILE_VARIABLE, "")):
             return cls(file=file)
         if text := os.environ.get(TEXT_VARIABLE):
             found = cls(text)
@@ -89,13 +76,12 @@ class Token:
         if self._file is not None and monotonic() - self._looked_at >= LOOK_S:
             self._looked_at = monotonic()
             try:
-                data = self._file.read_bytes()
-                text = _token_in(data.decode(json.detect_encoding(data)))  # UTF-16 too
+                text = _token_in(decode_text(self._file.read_bytes()))
                 if _may_be_token(text):
                     self._text = text or self._text
                 else:
                     self._flaw = _FLAW
-            except (OSError, UnicodeError) as problem:
+            except (OSError, ValueError) as problem:
                 self._flaw = getattr(problem, "strerror", None) or str(problem)
             if not self._text:
                 self._looked_at = -math.inf  # it may come in a moment

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
 from kvorum_client._connections.dialling import Monitor
-from kvorum_client._connections.pool import split_endpoint
 from kvorum_client._connections.watching import Placement
 from kvorum_client._nodes import witnesses
 from kvorum_client._nodes.agreement import Agreement
@@ -27,6 +26,7 @@ from kvorum_client._nodes.topology import ASK_AGAIN_SHARE as ASK_AGAIN_SHARE  # 
 from kvorum_client._nodes.topology import Topology, Use
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Sequence

@@ -14,7 +14,7 @@ from typing import Final
 from bench.clusters import NODES, BenchError, Cluster, Etcd, Kvorum
 from bench.generator import compiled
 from bench.network import NODE_HOST, RELAY_HOST, Network
-from kvorum.testing.ports import PEER_PORT_DISTANCE
+from kvorum_idl.endpoints import PEER_PORT_DISTANCE
 
 SCRAPE_S: Final = 10.0
 _SWITCHES: Final = ("sync_ms", "store_read_ms", "store_write_ms", "sync_error", "store_read_error", "write_error")

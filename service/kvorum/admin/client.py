@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.config.endpoints import local_socket
 from kvorum.observe.long_answers import LINES
 from kvorum.observe.socket_users import is_trusted, user_behind
-from kvorum_client import KvorumError, Tls, Token, split_endpoint
+from kvorum_client import KvorumError, Tls, Token
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 from collections.abc import Mapping
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import structlog
@@ -13,9 +12,11 @@ import structlog
 from kvorum.backup.age import parse_recipients
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.folders import PlaceError
+from kvorum.config.text import read_secret
 
 if TYPE_CHECKING:
     from collections.abc import Callable, ItemsView, Iterator
+    from pathlib import Path
 
 RECIPIENTS: Final = "KVORUM_ENCRYPT_TO"
 
@@ -31,8 +32,7 @@ class MountedVariables(Mapping[str, str]):
     def files(self) -> dict[str, str]:
         """What the directory has now; raises PlaceError."""
         try:
-            files = filter(Path.is_file, self._directory.iterdir())
-            return {file.name: file.read_text("utf-8-sig", "replace").strip() for file in files}
+            return read_secret(self._directory)
         except OSError as problem:
             message = f"the credentials in {self._directory} cannot be read: {problem.strerror}"
             raise PlaceError(message) from problem

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.streams import PIECE_BYTES, as_file, require
+from kvorum_idl.text import decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
@@ -60,8 +61,7 @@ def read_identities(paths: Iterable[Path]) -> list[object]:
         shown = "a secret key in place of its file" if _SECRET in str(path).upper() else path
         try:
             with path.open("rb") as file:
-                data = file.read(_KEY_FILE_BYTES_MAX)
-            text = data.decode("utf-16" if data.startswith((b"\xff\xfe", b"\xfe\xff")) else "utf-8-sig", "replace")
+                text = decode_text(file.read(_KEY_FILE_BYTES_MAX), "replace")
             lines = [line.strip() for line in text.splitlines()]
             if "PRIVATE KEY-----" in text:
                 found = [pyrage.ssh.Identity.from_buffer("\n".join([*lines, ""]).encode())]

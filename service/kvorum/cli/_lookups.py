@@ -6,10 +6,10 @@ import asyncio
 import socket
 from typing import TYPE_CHECKING
 
-from kvorum_client import split_endpoint
 from kvorum_client._connections.dialling import NAMES, connect_tcp
 from kvorum_client._connections.names import Name, look_up
 from kvorum_client._connections.tls import connect_tls
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,12 +13,12 @@ from typing import Any, Final
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
-from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client import KvorumClient, KvorumError, Transaction, WatchEvent
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.arguments import end_of_prefix
+from kvorum_idl.text import decode_text
 
 STDIN: Final = "-"
 BEHIND_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_CEILING + 1)

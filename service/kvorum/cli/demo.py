@@ -25,12 +25,12 @@ from kvorum.cli.output import console, fail
 from kvorum.cli.status import leader_of
 from kvorum.cli.target import Target
 from kvorum.cli.verify import Verdict, compare
-from kvorum.config.endpoints import PORT_MAX
 from kvorum.config.listening import listening_sockets
 from kvorum.core import algorithms, engines
 from kvorum.core.exit_codes import ExitCode
 from kvorum.testing import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE, LocalCluster
 from kvorum_client import KvorumClient, KvorumError, NodeStatus, OutcomeUnknownError
+from kvorum_idl.endpoints import PORT_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

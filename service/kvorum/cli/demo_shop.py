@@ -9,11 +9,11 @@ import socket
 import sys
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client import split_endpoint
 from kvorum_client.database import AsyncTransaction, connect_async
 from kvorum_client.queues.aio import AsyncQueue
 from kvorum_client.tasks import Tasks
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase

@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Final, NoReturn
+from typing import NoReturn
 
 from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import split_endpoint
-
-HTTP_PORT_DISTANCE: Final = 1000
-"""A node's HTTP port is its client port minus this, unless it is configured otherwise."""
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, join_endpoint, split_endpoint
 
 
 def end(problem: AdminError, *, change: bool) -> NoReturn:
@@ -24,7 +21,7 @@ def http_endpoint(endpoint: str) -> str:
     host, port = split_endpoint(endpoint)
     if port <= HTTP_PORT_DISTANCE:
         usage_error(f"{endpoint} has no HTTP port by default; name it with --http-endpoints")
-    return f"{host}:{port - HTTP_PORT_DISTANCE}"
+    return join_endpoint(host, port - HTTP_PORT_DISTANCE)
 
 
 def http_endpoints(endpoints: str, given: str | None) -> list[str]:

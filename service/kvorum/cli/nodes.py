@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from kvorum.cli._lookups import connector_after_lookups, is_unanswered
-from kvorum.cli.http_ports import HTTP_PORT_DISTANCE
 from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.cli.target import Target
 from kvorum_client import (
@@ -17,9 +16,9 @@ from kvorum_client import (
     PermissionDeniedError,
     ReadTimeoutError,
     Tls,
-    split_endpoint,
 )
 from kvorum_client._connections.connection import TurnedAwayError
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, join_endpoint, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -81,7 +80,7 @@ class Asked:
             if endpoint in self._given:
                 found.append(self._given[endpoint])
             elif 0 < port - self._distance < 1 << 16:
-                found.append(f"{host}:{port - self._distance}")
+                found.append(join_endpoint(host, port - self._distance))
         return tuple(dict.fromkeys(found))
 
     async def find_nodes(self) -> list[Node]:

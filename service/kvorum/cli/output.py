@@ -9,8 +9,9 @@ from contextlib import contextmanager
 from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
-from kvorum.config.text import clean
+from kvorum.config.endpoints import dialable
 from kvorum.core.exit_codes import ExitCode
+from kvorum_idl.text import clean
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
@@ -96,19 +97,15 @@ def read_endpoints(text: str) -> list[str]:
 
 def read_endpoint(text: str) -> str:
     """Check one ``host:port``; ends the command if it is not valid."""
-    from kvorum_client import split_endpoint
+    from kvorum_client._base.hiding import hide_secrets
 
     text = clean(text)
     if text.startswith(("kvorum://", "kvorums://")):
         usage_error("endpoints are host:port, without kvorum://; a URL goes with --url")
     try:
-        host, _ = split_endpoint(text)
+        dialable(text)
     except ValueError as problem:
-        usage_error(str(problem))
-    try:
-        host.encode("idna")  # as the system does before it looks up the name
-    except UnicodeError:
-        usage_error(f"{text!a} does not begin with a host name or an address")
+        usage_error(f"endpoint {hide_secrets(text)!a}: {problem}")
     return text
 
 

@@ -17,13 +17,13 @@ from kvorum.cli.notation import read_json, read_key, show_json, show_key, show_p
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, for_json
-from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient, KvorumError, Transaction
 from kvorum_client._api.notation import jsonable
 from kvorum_client.database import AsyncDatabase, Change
 from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.subspace import Key, Subspace
+from kvorum_idl.text import decode_text
 
 
 @contextmanager

@@ -27,11 +27,11 @@ from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_summary
 from kvorum.cli.snapshot_save import PLACES, CloudCredentials
 from kvorum.cli.target import OUTPUT, Target, target_from
-from kvorum.config.endpoints import join_endpoint
 from kvorum.config.moment import END, is_end, read_time_ms, show_time
 from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
+from kvorum_idl.endpoints import join_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

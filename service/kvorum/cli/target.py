@@ -17,8 +17,8 @@ from kvorum.cli.declare import Shared, option
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.one_cluster import must_name_one_cluster, must_serve_one_cluster
 from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
-from kvorum.config.text import clean_path
 from kvorum_client import KvorumClient, Tls, Token
+from kvorum_idl.text import clean_path
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase

@@ -12,7 +12,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.cluster.copies import KEEP_THE_DIRECTORY
-from kvorum.config.endpoints import same_endpoint, split_endpoint
+from kvorum.config.endpoints import dialable, same_endpoint
 from kvorum.core.cluster import Configuration, Member
 
 if TYPE_CHECKING:
@@ -173,7 +173,7 @@ def _copies_flaw(current: Configuration, following: Configuration, copies: Copie
 def _endpoint_flaw(current: Configuration, node_id: NodeId, client: str, peer: str) -> str | None:
     for name, endpoint in (("client", client), ("peer", peer)):
         try:
-            split_endpoint(endpoint)
+            dialable(endpoint)
         except ValueError as error:
             return f"{name} endpoint {endpoint!r}: {error}"
         if len(endpoint.encode()) > ENDPOINT_BYTES_MAX:

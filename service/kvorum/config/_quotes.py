@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvorum.config.settings import FALSE, TRUE
-from kvorum.config.text import clean
+from kvorum_idl.text import BOOLEANS, clean
 
 _CAUSE: Final = ". The quotes make this value a text"
 
@@ -17,7 +16,7 @@ def advice_on_quotes(value: object, flaw: str) -> str:
     word = clean(value).lower()
     if flaw in ("int_type", "float_type") and _is_number(word):
         return f"{_CAUSE}: write the number without quotes"
-    if flaw == "bool_type" and word in TRUE | FALSE:
+    if flaw == "bool_type" and word in BOOLEANS:
         return f"{_CAUSE}: write true or false without quotes"
     is_list_read_as_one_item = flaw == "value_error" and word.startswith(('["', "['"))
     if flaw in ("list_type", "tuple_type") or is_list_read_as_one_item:

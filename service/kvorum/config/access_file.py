@@ -11,7 +11,7 @@ from pydantic import Field, ValidationError
 from kvorum.config._quotes import advice_on_quotes
 from kvorum.config.settings import Section
 from kvorum.config.sources import parse_toml
-from kvorum.config.text import clean, decode_text
+from kvorum_idl.text import clean, decode_text
 
 if TYPE_CHECKING:
     from pathlib import Path

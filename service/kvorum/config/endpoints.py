@@ -1,4 +1,4 @@
-"""Endpoints as text, ``host:port``; a host is a name or an address and is never resolved here."""
+"""Where a node listens, and whether two endpoints mean the same place. No host is resolved here."""
 
 from __future__ import annotations
 
@@ -6,40 +6,20 @@ import ipaddress
 import re
 from functools import lru_cache
 
-PORT_MAX = 65_535
+from kvorum_idl.endpoints import split_endpoint as split_endpoint  # noqa: PLC0414 - for settings.py
+
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 
 _HOST = re.compile(rb"[\w.:%-]{1,254}")
 
 
-def split_endpoint(text: str) -> tuple[str, int]:
-    """
-    Cut ``host:port`` or ``[address]:port`` into its two parts.
-
-    Raises:
-        ValueError: The host is missing or not a valid name, or the port is missing or not between 1 and 65535.
-    """
-    host, colon, port = text.strip().rpartition(":")
-    if host.startswith("[") and host.endswith("]"):
-        host = host[1:-1]
-    elif ":" in host:
-        raise ValueError(_advice_on_colons(host))
-    if not colon or not host or not port.isascii() or not port.isdigit():
-        msg = "must be host:port, for example localhost:9090"
-        raise ValueError(msg)
-    if not 1 <= int(port) <= PORT_MAX:
-        msg = f"the port must be between 1 and {PORT_MAX}"
-        raise ValueError(msg)
+def dialable(endpoint: str) -> tuple[str, int]:
+    """The host and the port. Raises ValueError as `split_endpoint` does, and for a host that nobody can have."""
+    host, port = split_endpoint(endpoint)
     if not _is_host(host):
         msg = "its host is neither a name nor an address"
         raise ValueError(msg)
-    return host, int(port)
-
-
-def _advice_on_colons(host: str) -> str:
-    if re.fullmatch(r"[\dA-Fa-f:.\[\]]+(%\w+)?", host):
-        return "an IPv6 address stands in brackets: [::1]:9090"
-    return 'must be one host:port; in a list, each has quotes of its own: ["a:9090", "b:9090"]'
+    return host, port
 
 
 def listen_host(text: str) -> str:
@@ -62,11 +42,6 @@ def _is_host(text: str) -> bool:
         return _HOST.fullmatch(text.encode("idna")) is not None  # the system encodes a name so before it looks it up
     except UnicodeError:
         return False
-
-
-def join_endpoint(host: str, port: int) -> str:
-    """Inverse of `split_endpoint`."""
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 def local_socket(http_port: int, address: str | None = None) -> str:

@@ -13,24 +13,29 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.config.access_file import read_access_file
-from kvorum.config.endpoints import LOOPBACK, PORT_MAX, join_endpoint, same_endpoint, split_endpoint
+from kvorum.config.endpoints import LOOPBACK, dialable, same_endpoint
 from kvorum.config.environment import find_pod
 from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
 from kvorum.config.member_list import KEEPS_ITS_PLACE, check_advertised_endpoint
 from kvorum.config.settings import Flags, Settings, Tls
 from kvorum.config.sources import Value, Values, bad_value, build_sections, read_environment, read_file
-from kvorum.config.text import clean, directory_slip
+from kvorum.config.text import directory_slip
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.errors import StartupError
+from kvorum_idl.endpoints import (
+    DEFAULT_PORT,
+    HTTP_PORT_DISTANCE,
+    PEER_PORT_DISTANCE,
+    PORT_MAX,
+    join_endpoint,
+)
+from kvorum_idl.text import clean
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
 __all__ = ["Flags", "Settings", "load_settings"]
 
-DEFAULT_PORT: Final = 9090
-PEER_PORT_DISTANCE: Final = 2000
-HTTP_PORT_DISTANCE: Final = 1000
 NO_LOG_FILES: Final = Path("-")
 
 
@@ -235,7 +240,7 @@ class _Resolver:
         found: list[tuple[str, int]] = []
         for text in endpoints:
             try:
-                pair = split_endpoint(text)
+                pair = dialable(text)
             except ValueError as error:
                 msg = f'{source}: [{section}] {key} holds "{text}"; {error}'
                 raise StartupError(msg) from None
@@ -315,7 +320,7 @@ class _Resolver:
             return join_endpoint(host, port)
         source = self._source("deployment", "advertise_endpoint")
         try:
-            said_host, said_port = split_endpoint(said)
+            said_host, said_port = dialable(said)
         except ValueError as error:
             msg = f'{source}: [deployment] advertise_endpoint holds "{said}"; {error}'
             raise StartupError(msg) from None
@@ -376,7 +381,7 @@ class _Resolver:
         """Refuse two ports at the same address. Of the HTTP ports only this node's own is known."""
         places = [(f"the client port of node {n}", place) for n, place in enumerate(settings.client_endpoints)]
         places += [(f"the peer port of node {n}", place) for n, place in enumerate(settings.peer_endpoints)]
-        own_host, own_port = split_endpoint(settings.client_endpoints[settings.node_id])
+        own_host, own_port = dialable(settings.client_endpoints[settings.node_id])
         # Behind port translation, this node does not know at which port others reach its HTTP server.
         if settings.multi_node and settings.http_port is not None and settings.client_port == own_port:
             places.append((f"the HTTP port of node {settings.node_id}", join_endpoint(own_host, settings.http_port)))

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from dataclasses import dataclass
 
-from kvorum.config.endpoints import join_endpoint
 from kvorum.core.cluster import Member
+from kvorum_idl.endpoints import join_endpoint
 
 
 @dataclass(frozen=True, slots=True)

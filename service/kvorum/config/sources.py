@@ -17,9 +17,8 @@ from kvorum.config._quotes import advice_on_quotes
 from kvorum.config._units import doubt_about, in_unit_of, other_spelling
 from kvorum.config.describe import allowed, base_type
 from kvorum.config.names import PREDECESSORS_KEYS, SECTIONS, advice, keys_of, sections_with
-from kvorum.config.settings import FALSE, TRUE
-from kvorum.config.text import clean, clean_path, decode_text
 from kvorum.core.errors import StartupError
+from kvorum_idl.text import BOOLEANS, clean, clean_path, decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -187,8 +186,8 @@ def _from_text(text: str, field: FieldInfo) -> object:
     """
     kind = base_type(field)
     word = clean(text)
-    if kind is bool and word.lower() in TRUE | FALSE:
-        return word.lower() in TRUE
+    if kind is bool and word.lower() in BOOLEANS:
+        return BOOLEANS[word.lower()]
     if kind is int and word.removeprefix("-").isdigit() and word.isascii():
         return int(word)
     if kind is float:

@@ -1,35 +1,12 @@
-"""Reads text as people save and paste it: with byte order marks, stray spaces, quotes and comments."""
+"""Reads a mounted Secret, and notices a path that a shell or a template should have changed."""
 
 from __future__ import annotations
 
-import json
 import os
-import re
-from pathlib import PurePath
-from typing import Final
+from pathlib import Path
 
+from kvorum_idl.text import decode_text
 from kvorum_idl.variables import has_variable
-
-_BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
-_VALUE: Final = re.compile(
-    rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""",
-    re.DOTALL,
-)
-
-
-def clean(value: str) -> str:
-    """The value of a variable, without what files of variables leave around it where no shell reads them."""
-    found = _VALUE.fullmatch(value)
-    assert found is not None
-    assert found.lastindex is not None
-    return found[found.lastindex].strip()
-
-
-def clean_path(value: str) -> str:
-    """Like `clean`, unless what would be dropped is in the name of an existing file or directory: ``/srv/a #2/b``."""
-    paths = (value, *map(str, PurePath(value).parents))
-    is_meant = any(clean(path) != path and os.path.exists(path) for path in paths)  # noqa: PTH110 - never raises
-    return value if is_meant else clean(value)
 
 
 def is_unexpanded(name: str) -> bool:
@@ -47,16 +24,7 @@ def directory_slip(path: str) -> str | None:
     )
 
 
-def decode_text(data: bytes) -> str:
-    """
-    The text of a file in UTF-8, UTF-16 or UTF-32, without its byte order mark.
-
-    Raises:
-        ValueError: It is none of them; the message names the line.
-    """
-    try:
-        return data.decode(json.detect_encoding(data)).lstrip("\ufeff")
-    except UnicodeDecodeError as error:
-        line = error.object.count(b"\n", 0, error.start) + 1
-        msg = f"line {line} is not {error.encoding.upper()} (byte 0x{error.object[error.start]:02x}); save it as UTF-8"
-        raise ValueError(msg) from None
+def read_secret(directory: Path) -> dict[str, str]:
+    """The variables of a mounted Secret, which has a file for each; raises OSError."""
+    files = filter(Path.is_file, directory.iterdir())
+    return {file.name: decode_text(file.read_bytes(), "replace").strip() for file in files}

@@ -7,10 +7,10 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kvorum.config.endpoints import split_endpoint
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.observe.callers import NOBODY, Callers
 from kvorum.thrift.connection import Connection
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import codecs
 import contextlib
 import io
 import json
@@ -122,8 +121,7 @@ class Reader:
         if kind := packing_of(head):
             msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
             raise LineError(msg)
-        is_wide = head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        self._text: IO[str] = io.TextIOWrapper(file, "utf-16" if is_wide else "utf-8", "surrogateescape")
+        self._text: IO[str] = io.TextIOWrapper(file, json.detect_encoding(head), "surrogateescape")
         self.number = 0
         """Of the line that was read last."""
         self.characters = 0

@@ -10,7 +10,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from kvorum.config.endpoints import split_endpoint
+from kvorum.config.endpoints import dialable
 from kvorum.peers.frames import HandshakeKind, encode_handshake
 from kvorum.security.entrance import Entrance
 
@@ -65,7 +65,7 @@ class PeerEncryption:
         hosts = {self._own_host}
         for endpoint in endpoints:
             with suppress(ValueError):  # one bad endpoint must not keep the other nodes out
-                hosts.add(split_endpoint(endpoint)[0])
+                hosts.add(dialable(endpoint)[0])
         if any(map(secured.certificate.covers, hosts)):
             return None
         if not secured.certificate.names:

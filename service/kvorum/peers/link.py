@@ -8,7 +8,7 @@ import socket
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from kvorum.config.endpoints import split_endpoint
+from kvorum.config.endpoints import dialable
 from kvorum.core.checksum import crc32
 from kvorum.core.errors import LocalError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX
@@ -251,7 +251,7 @@ class OutgoingLink:
         self._dials += 1
         try:
             self._dialled = self._endpoints[self._peer]
-            host, port = split_endpoint(self._dialled)
+            host, port = dialable(self._dialled)
             silence = max(SILENT_S_MIN, SILENT_ROUND_TRIPS * self.round_trip_s), self._unanswered
             _, connection = await dial(self._loop, self._new_connection, host, port, self._tls(), silence)
         except TimeoutError:

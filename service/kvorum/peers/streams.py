@@ -12,7 +12,7 @@ import contextlib
 import zlib
 from typing import TYPE_CHECKING, Final, NoReturn, cast
 
-from kvorum.config.endpoints import split_endpoint
+from kvorum.config.endpoints import dialable
 from kvorum.core.errors import LocalError, RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.peers.connection import tune
@@ -150,7 +150,7 @@ class StreamReader:
         loop = asyncio.get_running_loop()
         reader = asyncio.StreamReader(limit=_READ_BUFFER_BYTES, loop=loop)
         try:
-            host, port = split_endpoint(self._endpoint)
+            host, port = dialable(self._endpoint)
             transport, protocol = await dial(
                 loop, lambda: asyncio.StreamReaderProtocol(reader, loop=loop), host, port, self._tls
             )

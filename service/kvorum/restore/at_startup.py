@@ -18,6 +18,7 @@ from kvorum.backup.catalogue import Moment
 from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.backup.threads import in_thread
 from kvorum.config.moment import END, read_time_ms
+from kvorum.config.text import read_secret
 from kvorum.consensus.loop.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
 from kvorum.core.life import first_index_of
@@ -232,7 +233,7 @@ class Restoring:
 def _find(restore: Restore) -> Backup:
     """The files with the keys are read at each attempt: a Secret may be made or corrected after the pods."""
     directory = restore.credentials_directory
-    files = filter(Path.is_file, Path(directory).iterdir()) if directory else ()
+    secret = read_secret(Path(directory)) if directory else {}
     moment = None
     if restore.at is not None or restore.at_version is not None:
         moment = Moment(read_time_ms(restore.at) if restore.at and restore.at != END else None, restore.at_version)
@@ -240,7 +241,7 @@ def _find(restore: Restore) -> Backup:
         restore.source or "",
         identities=[Path(restore.identity_file)] if restore.identity_file else [],
         cloud_credentials=restore.cloud_credentials,
-        environment={**os.environ, **{file.name: file.read_text("utf-8-sig", "replace").strip() for file in files}},
+        environment={**os.environ, **secret},
         moment=moment,
         replay=True,
     )

@@ -11,8 +11,9 @@ The demo, the benchmarks and kvorum's own tests start their nodes with it. `pyte
 """
 
 from kvorum.testing.cluster import Certificates, LocalCluster, LocalNode, NodeProcess
-from kvorum.testing.ports import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE, find_free_ports
+from kvorum.testing.ports import find_free_ports
 from kvorum.testing.process import Process, stop_all, wait_for
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 
 __all__ = [
     "HTTP_PORT_DISTANCE",

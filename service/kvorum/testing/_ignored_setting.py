@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import configparser
 import contextlib
-import json
 import re
 import tomllib
 from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvorum_idl.text import decode_text
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -76,10 +77,9 @@ def first_line(files: Iterable[Path], used: Path | None = None) -> Line | None:
 def _options_in_file(file: Path) -> list[_Option]:
     """A file may be of another tool, so no flaw in it is an error."""
     try:
-        data = file.read_bytes()
+        text = decode_text(file.read_bytes(), "replace")
     except OSError:
         return []
-    text = data.decode(json.detect_encoding(data), "replace")
     if _STEM not in _normalized(text):
         return []
     try:

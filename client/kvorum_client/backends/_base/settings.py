@@ -14,9 +14,8 @@ from typing import Any, Final
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_idl.quantities import parse_duration, parse_size
+from kvorum_idl.text import BOOLEANS
 
-_TRUE: Final = ("true", "t", "yes", "y", "on", "1")
-_FALSE: Final = ("false", "f", "no", "n", "off", "0", "none", "")
 _DOUBTFUL_BYTES: Final = 4096
 """Up to here, a size without a unit was probably meant as megabytes."""
 
@@ -73,9 +72,9 @@ def flag(name: str, given: object) -> bool:
     if not isinstance(given, str):
         return bool(given)
     word = given.strip().lower()
-    if word not in _TRUE + _FALSE:
+    if word not in (*BOOLEANS, "none", ""):
         raise _refusal(name, "True or False", given)
-    return word in _TRUE
+    return BOOLEANS.get(word, False)
 
 
 def budget(name: str, given: Any) -> float:

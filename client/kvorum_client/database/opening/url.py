@@ -13,13 +13,13 @@ from urllib.parse import SplitResult, quote, unquote, unquote_plus, urlsplit
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._connections.tls import Tls, absolute
-from kvorum_client._connections.tokens import BLANK, clean
 from kvorum_client.database.opening import url_doubts
 from kvorum_client.results import _reads_older_pickles
+from kvorum_idl.endpoints import DEFAULT_PORT
 from kvorum_idl.quantities import parse_seconds
+from kvorum_idl.text import BLANK, BOOLEANS, clean
 
 VARIABLE: Final = "KVORUM_URL"
-DEFAULT_PORT: Final = 9090
 _INVISIBLE: Final = frozenset({"Zs", "Zl", "Zp", "Cc", "Cf", "Cs"})
 FORMS: Final = "kvorum://host1,host2/app, file:./app-data or memory:"
 LEVELS: Final = ("read_index", "leader", "local")
@@ -305,10 +305,10 @@ def _switch(url: str, scheme: str, name: str, text: str | None, *, default: bool
 
 
 def _is_true(url: str, name: str, text: str) -> bool:
-    if text.lower() not in ("true", "false", "1", "0"):
+    if text.lower() not in BOOLEANS:
         msg = f"{url!r}: {name}={text}; write true or false"
         raise ValueError(msg)
-    return text.lower() in ("true", "1")
+    return BOOLEANS[text.lower()]
 
 
 def _seconds(url: str, name: str, text: str) -> float:

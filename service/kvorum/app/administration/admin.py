@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.app.administration.last_backup import record_of, record_of_archive
 from kvorum.cluster.changes import Action, Change
-from kvorum.config.endpoints import join_endpoint, same_endpoint, split_endpoint
-from kvorum.config.load import PEER_PORT_DISTANCE
+from kvorum.config.endpoints import dialable, same_endpoint
 from kvorum.consensus.requests.reads import confirm
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.observe.callers import Callers
 from kvorum.security.accounts import LAST_BACKUP, Right
 from kvorum.security.changes import ACTIONS
+from kvorum_idl.endpoints import PEER_PORT_DISTANCE, join_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
@@ -65,7 +65,7 @@ def http_callers(settings: Settings, access: AccessAdministration) -> Callers:
     """The rule for who may change something or take a snapshot over HTTP."""
     return Callers(
         settings.http.admin,
-        [split_endpoint(settings.advertise_endpoint)[0], socket.gethostname()],
+        [dialable(settings.advertise_endpoint)[0], socket.gethostname()],
         closed=access.closed,
         catch_up=access.catch_up,
         administrator=access.administrator,
@@ -323,7 +323,7 @@ def _change(action: str, arguments: Mapping[str, Any]) -> Change:
     peer = arguments.get("peer_endpoint", "")
     if client and not peer and isinstance(client, str):
         try:
-            host, port = split_endpoint(client)
+            host, port = dialable(client)
         except ValueError as problem:
             msg = f"client_endpoint {client[:100]!r} {problem}"
             raise ValueError(msg) from problem

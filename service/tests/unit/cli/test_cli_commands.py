@@ -217,4 +217,8 @@ def test_verdict_one_different_hash_is_not_equal():
     """Equality means every node."""
     assert Verdict(5, {"a": "x", "b": "x"}).equal
     assert not Verdict(5, {"a": "x", "b": "y"}).equal
-    assert http_endpoint("[::1]:9090") == "::1:8090"
+
+
+def test_http_endpoint_of_an_ipv6_address_keeps_its_brackets():
+    """Without them, the endpoint would be refused when it is dialled."""
+    assert http_endpoint("[::1]:9090") == "[::1]:8090"

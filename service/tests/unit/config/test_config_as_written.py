@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.config.load import Flags, load_settings
+from kvorum.config.text import read_secret
 from kvorum.core.errors import StartupError
 
 FILE = '# für Ana\n[deployment]\nreplica_endpoints = ["a:9090"]\n[database]\nbase_path = "./größe"\n'
@@ -134,3 +135,13 @@ def test_entry_with_several_colons_gets_the_advice_that_fits(entry, advice):
     """Two endpoints in one pair of quotes are no IPv6 address."""
     with pytest.raises(StartupError, match=advice):
         load(f'[deployment]\nreplica_endpoints = ["{entry}"]')
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+def test_secret_is_read_as_its_files_were_saved(encoding, tmp_path):
+    """A binary file beside the variables does no harm, nor does the folder that Kubernetes adds."""
+    (tmp_path / "AWS_ACCESS_KEY_ID").write_text("key\r\n", encoding)
+    (tmp_path / "keystore").write_bytes(b"\xfe\xed\xfe\xed\x00")
+    (tmp_path / "..data").mkdir()
+
+    assert read_secret(tmp_path)["AWS_ACCESS_KEY_ID"] == "key"

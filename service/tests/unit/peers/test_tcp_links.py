@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 from structlog.testing import capture_logs
 
-from kvorum.config.endpoints import split_endpoint
+from kvorum.config.endpoints import dialable
 from kvorum.core.errors import StartupError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.core.ports import Greeting
@@ -305,18 +305,18 @@ async def test_accepted_connection_without_a_byte_is_cut_after_the_last_tick() -
     ("endpoint", "expected"),
     [("kv-0.kv:7090", ("kv-0.kv", 7090)), ("10.0.0.1:1", ("10.0.0.1", 1)), ("[::1]:65535", ("::1", 65535))],
 )
-def test_split_endpoint_takes_names_and_addresses(endpoint: str, expected: tuple[str, int]) -> None:
+def test_dialable_takes_names_and_addresses(endpoint: str, expected: tuple[str, int]) -> None:
     """The last colon divides; brackets around an IPv6 address go away."""
-    assert expected == split_endpoint(endpoint)
+    assert expected == dialable(endpoint)
 
 
 @pytest.mark.parametrize(
     "endpoint", ["", "host", ":1", "host:", "host:0", "host:65536", "host:x", "127.0.0.1\0x:1", "a b:1"]
 )
-def test_split_endpoint_refuses_what_is_none(endpoint: str) -> None:
+def test_dialable_refuses_what_is_none(endpoint: str) -> None:
     """The TLS library raises TypeError for a name with a zero byte, which ended every node that dialled it."""
     with pytest.raises(ValueError, match=r"host|port"):
-        split_endpoint(endpoint)
+        dialable(endpoint)
 
 
 def test_quiet_log_same_reason_is_said_once_in_a_while() -> None:
