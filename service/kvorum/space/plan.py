@@ -129,7 +129,7 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
     """The plan that follows ``last``. A few decisions depend on the last plan, so that they don't flap."""
     headrooms = {disk: _headroom(limits, disk, disks, usage, last) for disk in set(disks)}
     may_grow = {
-        disk: min(disk.free_bytes - limits.min_free_bytes, headroom.until_full_bytes)
+        disk: min(disk.free_bytes - limits.min_free_on(disk), headroom.until_full_bytes)
         for disk, headroom in headrooms.items()
     }
     headroom, shares_disk = headrooms[disks.store], disks.log == disks.store

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from kvorum.config.settings import Database, Mvcc, Quota, Settings, Wal
+from kvorum.config.settings import Mvcc, Quota, Settings, Wal
 from kvorum.consensus.upkeep import snapshots, upkeep
 from kvorum_sim.process import Bounds
 from kvorum_sim.scenario import play_out
@@ -31,8 +31,6 @@ def test_full_cluster_deletes_logs_in_and_takes_writes_again_without_an_operator
 
 
 def play(story, mebibytes, settings, seed=3, **bounds):
-    """With the default of `reserve_bytes`, so small a volume would never have room to spare."""
-    settings = settings.model_copy(update={"database": Database(reserve_bytes=MIB)})
     world = World(seed, bounds=Bounds(volume=SmallVolume(mebibytes * MIB, settings), **bounds))
     stage = Stage(world)
 

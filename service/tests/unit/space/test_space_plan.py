@@ -42,6 +42,13 @@ def test_example_of_the_module(free, fullness, writable, trims, withdraws):
     assert made.store_may_grow_bytes == made.log_for_archive_bytes == made.log_for_snapshot_bytes == (free - 100) * MIB
 
 
+def test_volume_below_the_default_reserve_has_room_up_to_its_headroom():
+    """For a second store, and for the log that an archiver or a snapshot needs."""
+    made = planned(60, 2, 2, limits=DEFAULT)
+    assert made.next_store_may_take_bytes == made.store_may_grow_bytes == 44 * MIB
+    assert made.log_for_archive_bytes == made.log_for_snapshot_bytes == 44 * MIB
+
+
 @pytest.mark.parametrize(
     ("free", "store", "unflushed", "share", "expected"),
     [
