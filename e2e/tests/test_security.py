@@ -153,3 +153,26 @@ def test_certificates_change_under_load(release: Release, writers: Callable[...,
     running.go_on()
     seen = running.finish()
     assert (seen.final["failed"], seen.final["unknown"]) == (0, 0), seen.final["errors"]
+
+
+def test_lost_ca_is_replaced_only_on_request(release: Release) -> None:
+    """The daily job and the upgrade's hook fail, the job's log has the advice, and the advice works."""
+    release.install({})
+    kubectl = release.kubectl
+
+    def trusted() -> str:
+        return str(kubectl.get("secret", f"{NAME}-tls")["data"]["ca.crt"])
+
+    before = trusted()
+    kubectl("delete", "secret", f"{NAME}-ca")
+    kubectl("create", "job", "daily", f"--from=cronjob/{NAME}-certificates")
+    kubectl("wait", "job/daily", "--for=condition=Failed", "--timeout=120s")
+    assert f"create secret generic {NAME}-ca --from-literal=new=true" in kubectl("logs", "job/daily")
+    with pytest.raises(CommandError, match="certificates-now"):
+        release.install({})
+    assert trusted() == before
+
+    kubectl("create", "secret", "generic", f"{NAME}-ca", "--from-literal=new=true")
+    release.install({})
+    assert trusted() != before
+    release.ready(3)

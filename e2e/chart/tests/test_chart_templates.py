@@ -421,6 +421,9 @@ def test_chart_makes_certificates_before_the_pods_need_them():
     assert job["metadata"]["annotations"]["helm.sh/hook"] == "pre-install,pre-upgrade"
     repeated = found["CronJob", "kvorum-certificates"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     (first,), (later,) = job["spec"]["template"]["spec"]["containers"], repeated["containers"]
+    assert [each["env"].pop() for each in (first, later)] == [
+        {"name": "CA_IN_USE", "value": value} for value in ("false", "true")
+    ]
     assert first == later
     assert {"--secret=kvorum-tls", "--ca-secret=kvorum-ca", "kvorum.data.svc", "127.0.0.1"} <= set(first["args"])
     for name in ("kvorum-certificates-now", "kvorum-certificates"):

@@ -211,8 +211,21 @@ def test_chart_keeps_the_running_tls_step(step, value, tmp_path):
     """The hook alone can't keep it, and names the value."""
     running = Running(step=step)
 
-    assert render(chart=running.chart(tmp_path)) == render(value)
+    kept, asked = render(chart=running.chart(tmp_path)), render(value)
+    assert of("StatefulSet", kept) + of("ConfigMap", kept) == of("StatefulSet", asked) + of("ConfigMap", asked)
+    assert pods(kept).keys() == pods(asked).keys()
     assert value in running.refusal_of_hook()
+
+
+@pytest.mark.parametrize(("step", "is_in_use"), [("none", "false"), ("accept", "true")])
+def test_hook_makes_a_ca_only_for_pods_without_tls(step, is_in_use, tmp_path):
+    """Beside pods with certificates, a missing CA is a lost one."""
+    objects = render("tls.peers=accept", chart=Running(step=step).chart(tmp_path))
+    (job,) = (each["spec"] for each in of("Job", objects) if each["metadata"]["name"] == "kvorum-certificates-now")
+    pod = job["template"]["spec"]
+
+    assert {"name": "CA_IN_USE", "value": is_in_use} in pod["containers"][0]["env"]
+    assert (pod["restartPolicy"], job["podFailurePolicy"]["rules"][0]["onExitCodes"]["values"]) == ("Never", [2])
 
 
 @pytest.mark.parametrize("value", ["tls.required=true", "tls.mode=cert-manager", "tls.peers=use"])

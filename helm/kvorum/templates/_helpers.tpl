@@ -94,11 +94,16 @@ annotations:
 {{- $root := index . 0 -}}
 backoffLimit: 10
 activeDeadlineSeconds: 600
+# The job refuses to replace a lost CA. Its pod stays, because its log has the advice.
+podFailurePolicy:
+  rules:
+    - action: FailJob
+      onExitCodes: {operator: In, values: [2]}
 template:
   metadata:
     {{- include "kvorum.jobPodMetadata" (list $root "certificates") | nindent 4 }}
   spec:
-    restartPolicy: OnFailure
+    restartPolicy: Never
     serviceAccountName: {{ index . 1 }}
     automountServiceAccountToken: true
     {{- include "kvorum.jobPodSpec" $root | nindent 4 }}
@@ -117,6 +122,8 @@ template:
             valueFrom:
               fieldRef:
                 fieldPath: metadata.namespace
+          - name: CA_IN_USE
+            value: {{ index . 2 | quote }}
         resources:
           requests: {cpu: 50m, memory: 96Mi}
           limits: {memory: 256Mi}

@@ -4,6 +4,7 @@
 {{- $component := dict "app.kubernetes.io/component" "certificates" }}
 {{- /* Before an installation or upgrade, a hook makes what is missing: the pods wait for it. Later, a CronJob renews. */}}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $podsHaveTls := not (has (include "kvorum.runningTlsStep" .) (list "" "none")) }}
 {{- range $when := list "now" "later" }}
 {{- $now := eq $when "now" }}
 {{- $this := include "kvorum.jobName" (list $ (ternary "certificates-now" "certificates" $now)) }}
@@ -45,10 +46,10 @@ subjects:
 apiVersion: batch/v1
 kind: {{ ternary "Job" "CronJob" $now }}
 metadata:
-  {{- include "kvorum.metadata" (list $ $this $component (ternary $hook dict $now) "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list $ $this $component (ternary (merge (dict "helm.sh/hook-output-log-policy" "hook-failed") $hook) dict $now) "") | nindent 2 }}
 spec:
   {{- if $now }}
-  {{- include "kvorum.certificatesJob" (list $ $this) | nindent 2 }}
+  {{- include "kvorum.certificatesJob" (list $ $this $podsHaveTls) | nindent 2 }}
   {{- else }}
   schedule: "23 4 * * *"
   concurrencyPolicy: Forbid
@@ -56,7 +57,7 @@ spec:
   failedJobsHistoryLimit: 1
   jobTemplate:
     spec:
-      {{- include "kvorum.certificatesJob" (list $ $this) | nindent 6 }}
+      {{- include "kvorum.certificatesJob" (list $ $this true) | nindent 6 }}
   {{- end }}
 {{- end }}
 {{- end }}

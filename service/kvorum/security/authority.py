@@ -50,6 +50,31 @@ def keep_authority(held: Mapping[str, bytes], name: str) -> dict[str, bytes]:
     return {CERTIFICATE: made.public_bytes(Encoding.PEM), KEY: _pem(key)}
 
 
+def flaw_of_authority(authority: Mapping[str, bytes], held: Mapping[str, bytes], *, is_in_use: bool) -> str | None:
+    """Why no certificate can follow the one that is ``held`` without locking out whoever trusts the present CA."""
+    trusted = held.get(AUTHORITY, b"")
+    if not (authority.get(CERTIFICATE) or authority.get(KEY)):
+        return "is missing or empty" if trusted or is_in_use else None
+    try:
+        issuer, signer = _read_authority(authority)
+    except (KeyError, TypeError, ValueError) as error:
+        return f"holds no usable CA ({error!r})"
+    if issuer.public_key() != signer.public_key():
+        return "holds a key that does not belong to its certificate"
+    if trusted and authority[CERTIFICATE].strip() not in trusted:
+        return "holds another CA than the one that the nodes trust"
+    return None
+
+
+def _read_authority(authority: Mapping[str, bytes]) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
+    issuer = x509.load_pem_x509_certificate(authority[CERTIFICATE])
+    signer = load_pem_private_key(authority[KEY], None)
+    if not isinstance(signer, ec.EllipticCurvePrivateKey):
+        msg = "the key of the CA is no key of an elliptic curve"
+        raise ValueError(msg)  # noqa: TRY004 - what is in the Secret has the wrong value
+    return issuer, signer
+
+
 def keep_certificate(
     held: Mapping[str, bytes], authority: Mapping[str, bytes], names: Sequence[str]
 ) -> dict[str, bytes]:
@@ -61,11 +86,7 @@ def keep_certificate(
     """
     if _is_good(held, authority, names):
         return dict(held)
-    issuer = x509.load_pem_x509_certificate(authority[CERTIFICATE])
-    signer = load_pem_private_key(authority[KEY], None)
-    if not isinstance(signer, ec.EllipticCurvePrivateKey):
-        msg = "the key of the CA is no key of an elliptic curve"
-        raise ValueError(msg)  # noqa: TRY004 - what is in the Secret has the wrong value
+    issuer, signer = _read_authority(authority)
     key = ec.generate_private_key(ec.SECP256R1())
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "kvorum node")])
     made = (
