@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 pytestmark = pytest.mark.cluster
 
 SCANS_OFTEN: Final = {"config.scan.interval_seconds": 10, "reviewTokens": True}
+BY_HAND: Final = {**SCANS_OFTEN, "config.cluster.rebuild_damaged": False}
 
 FILL: Final = """
 import random, sys, tempfile, kvorum
@@ -86,7 +87,7 @@ def first_event(release: Release, reason: str) -> str:
 
 def test_damaged_leader_rebuilds_itself(release: Release, writers: Callable[..., Writers]) -> None:
     """Nobody types anything, no process ends, and no call fails."""
-    release.install({**SCANS_OFTEN, "config.cluster.rebuild_damaged": True})
+    release.install(SCANS_OFTEN)
     running = writers()
     pod = release.leader()
 
@@ -103,7 +104,7 @@ def test_damaged_leader_rebuilds_itself(release: Release, writers: Callable[...,
 
 def test_pods_restart_beside_a_damaged_one_and_the_runbook_repairs_it(release: Release) -> None:
     """The cluster asks for TLS and a login. The rollout reaches the damaged pod last."""
-    values = {**SCANS_OFTEN, "closed": True, "tls.required": True}
+    values = {**BY_HAND, "closed": True, "tls.required": True}
     release.install(values)
     pod = f"{NAME}-0"
     damage(release, pod)
@@ -134,7 +135,7 @@ def test_pods_restart_beside_a_damaged_one_and_the_runbook_repairs_it(release: R
 
 def test_scaling_down_to_a_damaged_pod_and_back_loses_nothing(release: Release) -> None:
     """The sound pods stop, but stay members."""
-    release.install({**SCANS_OFTEN, "closed": True, "tls.required": True})
+    release.install({**BY_HAND, "closed": True, "tls.required": True})
     kubectl, pod = release.kubectl, f"{NAME}-0"
 
     def ready_pods() -> set[str]:

@@ -19,11 +19,12 @@ from kvorum.consensus.base import frames
 from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
 from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.algorithms import DEFAULT
-from kvorum.core.cluster_version import BASE, NEWEST
+from kvorum.core.cluster_version import FLOOR, NEWEST
 from kvorum.core.damage import Condition, DamagedDataError
 from kvorum.core.entries import entry_bytes
 from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError
 from kvorum.integrity.damage import Damage
+from kvorum.rebuild.rejoiner import Rejoiner
 from kvorum.routing.manager import RoutingSettings
 from kvorum.space.plan import Plan
 from kvorum.space.watch import LOOK_S, Endless
@@ -213,7 +214,7 @@ class _WatchedHandler:
 
     def greet(self) -> Greeting:
         greeting = self._handler.greet()
-        return replace(greeting, applies=BASE, allows=BASE) if self._process.earlier else greeting
+        return replace(greeting, applies=FLOOR, allows=FLOOR) if self._process.earlier else greeting
 
     def admit(self, greeting: Greeting, *, stream: bool = False) -> str | None:
         return self._handler.admit(greeting, stream=stream)
@@ -228,8 +229,7 @@ class _WatchedHandler:
         self._process.loop.now_or_held(self._handler.link_down, peer, reason)
 
     def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
-        if not self._process.earlier:
-            self._process.loop.now_or_held(self._handler.peer_gone, peer, round_trip_s)
+        self._process.loop.now_or_held(self._handler.peer_gone, peer, round_trip_s)
 
     def frame_received(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
         loop, handler = self._process.loop, self._handler.frame_received
@@ -280,7 +280,7 @@ class Bounds:
     algorithm: str = DEFAULT
     """The consensus algorithm of all nodes."""
     earlier: frozenset[NodeId] = frozenset()
-    """Nodes whose first process runs an earlier release, without cluster versions; later ones run this release."""
+    """Nodes whose first process runs the previous release, which knows up to `FLOOR`; later ones run this release."""
     rebuild_damaged: bool = False
     scan_interval_s: float = 0.0
     """0 turns the scan off."""
@@ -293,6 +293,8 @@ class Process:
 
     scan: Scan | None = None
     small_site: SmallSite | None = None
+    has_discarded = False
+    """Whether it has given its data up. A story then wipes its disk, and starts it again."""
     _is_outvoted = False
 
     def __init__(
@@ -332,7 +334,7 @@ class Process:
         self.logger = cast("structlog.typing.FilteringBoundLogger", _Logger(self, witness))
         self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
         if bounds.volume is not None:
-            self.small_site = SmallSite(bounds.volume, disk.log, self.staging, loop.time, self.logger)
+            self.small_site = SmallSite(bounds.volume.of(node_id), disk.log, self.staging, loop.time, self.logger)
         self.executor = _WatchedExecutor(disk.engine, self, witness)
         self.log = SimulatedLog.boot(disk.log, self.loop, lambda error: witness.failed(self, error), disk.installed)
         disk.installed = None
@@ -365,7 +367,7 @@ class Process:
             retain_entries=bounds.retain_entries,
             retain_bytes=bounds.retain_bytes,
             flush_entries=bounds.flush_entries,
-            cluster_version_max=BASE if self.earlier else NEWEST,
+            cluster_version_max=FLOOR if self.earlier else NEWEST,
         )
         return settings if self.small_site is None else self.small_site.fitted(settings)
 
@@ -435,10 +437,14 @@ class Process:
             self.scan = start_scan(self, self._scan_interval_s)
         if self.small_site is not None:
             self._look_at_space()
+            self.rejoiner = Rejoiner(self.consensus, self.cluster, self.rebuilder, self.logger, self._discard)
         self.cluster.start()
         if self._clients is not None:
             self.server = self._clients.serve(self)
         self._hash_later()
+
+    def _discard(self) -> None:
+        self.has_discarded = True
 
     def _look_at_space(self) -> None:
         self.consensus.look_at_space()

@@ -63,7 +63,8 @@ class SimulatedSite:
     def next_store_may_take_bytes(self) -> float:
         """A fault that fills the log's disk or the store's leaves no room."""
         is_full = self._process.disk.log.files.full or self._process.staging.engine.full
-        return 0 if is_full else self.free_bytes
+        planned_bytes = self._process.consensus.standing.space.plan.next_store_may_take_bytes
+        return 0 if is_full else min(self.free_bytes, planned_bytes)
 
     async def check_log(self, on_step: Callable[[], None]) -> None:
         """Fails during an outage of the log, too."""

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.consensus.base.settings import ConsensusSettings
+    from kvorum.core.ids import NodeId
     from kvorum_sim.disk import LogDisk
     from kvorum_sim.memory_staging import MemoryStaging
 
@@ -30,6 +31,12 @@ class SmallVolume:
     settings: Settings = field(default_factory=Settings)
     log_disk_bytes: int = 0
     """If this is not 0, the log lies on a disk of its own."""
+    first_node_bytes: int = 0
+    """If this is not 0, the volume of node 0 has this size."""
+
+    def of(self, node_id: NodeId) -> SmallVolume:
+        """The disks of one node."""
+        return replace(self, total_bytes=self.first_node_bytes) if self.first_node_bytes and node_id == 0 else self
 
 
 class SmallSite:

@@ -68,6 +68,7 @@ if TYPE_CHECKING:
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
     from kvorum.rebuild.rebuilder import Rebuilder
+    from kvorum.rebuild.rejoiner import Rejoiner
     from kvorum.restore.at_startup import Restoring
     from kvorum.storage.engines import Engine
 
@@ -161,6 +162,9 @@ class Node:
         self.restoring: Restoring | None = None
         self.scan: Scan | None = None
         self.rebuilder = None if embedded else self._make_rebuilder(dependencies)
+        self.discarded = asyncio.Event()
+        """Set once this node has given its data up. Whoever runs the node then stops it, and opens a new one."""
+        self._rejoiner = self._make_rejoiner()
         self._followers: list[Follower] = []
         self._flushing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -220,6 +224,18 @@ class Node:
         )
         is_automatic = self.settings.cluster.rebuild_damaged
         return Rebuilder(self.consensus, self.cluster, dependencies, site, is_automatic=is_automatic)
+
+    def _make_rejoiner(self) -> Rejoiner | None:
+        if self.rebuilder is None or not self.settings.cluster.rebuild_damaged:
+            return None
+        from kvorum.rebuild.rejoiner import Rejoiner  # noqa: PLC0415 - an embedded node must not pay for it
+
+        return Rejoiner(self.consensus, self.cluster, self.rebuilder, self._logger, self._discard)
+
+    def _discard(self) -> None:
+        self.directory.discard()
+        self._announce("NodeRejoins", "has filled its volume, so it discards its data and copies the leader's")
+        self.discarded.set()
 
     def _announce(self, reason: str, text: str) -> None:
         if self.scaler is not None and self.settings.pod is not None:
@@ -428,6 +444,8 @@ class Node:
     async def stop(self) -> None:
         """Finish running requests within the grace period, then close everything; the store needs no flush."""
         self.consensus.standing.stops_soon = True
+        if self._rejoiner is not None:
+            await self._rejoiner.stop()
         if self.rebuilder is not None:
             await self.rebuilder.stop()
         await self.cluster.membership.handover.hand_over(self.scaler.heir() if self.scaler is not None else None)

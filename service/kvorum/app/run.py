@@ -116,21 +116,28 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
     heap = Heap()
     node: Node | None = None
     _watch_signals(stop, lambda: node)
-    node = await open_node(settings, partial(die, settings), stop)
-    if node is None:
-        log.info("stopped", node_id=settings.node_id)
-        return
-    loop.set_exception_handler(partial(_unhandled, node.end))
-    node.consensus.after_tick.append(heap.tick)
+    while not stop.is_set() and (node := await open_node(settings, partial(die, settings), stop)):
+        loop.set_exception_handler(partial(_unhandled, node.end))
+        node.consensus.after_tick.append(heap.tick)
+        await _serve(node, stop, pages)
+        loop.set_exception_handler(partial(_unhandled, partial(die, settings)))
+    log.info("stopped", node_id=settings.node_id)
+
+
+async def _serve(node: Node, stop: asyncio.Event, pages: Callable[[Node], Pages] | None) -> None:
+    """Run a node until it is told to stop, or has discarded its data."""
     await node.start(pages=None if pages is None else pages(node))
+    gc.unfreeze()  # the node before this one
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLD)
-    log.info("started", node_id=settings.node_id)
-    await stop.wait()
-    log.info("stopping", node_id=settings.node_id)
+    log.info("started", node_id=node.settings.node_id)
+    ends = [asyncio.create_task(event.wait()) for event in (stop, node.discarded)]
+    await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+    for end in ends:
+        end.cancel()
+    log.info("stopping", node_id=node.settings.node_id)
     await node.stop()
-    log.info("stopped", node_id=settings.node_id)
 
 
 def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node], Pages] | None = None) -> int:

@@ -19,6 +19,7 @@ from kvorum.config.moment import END, is_end, read_time_ms
 from kvorum.config.pod import Pod
 from kvorum.core import limits
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.engines import ENGINES
 from kvorum.core.operations import CONSISTENCY_ALIASES, Consistency
@@ -146,9 +147,9 @@ class Cluster(Section):
     leader_discovery_timeout_ms: Milliseconds = 4000
     step_aside: bool = True
     """Whether a node that is slower than a healthy majority hands leadership over and sends its clients away."""
-    rebuild_damaged: bool = False
-    """Whether a node with a wrong checksum in a table replaces its store by itself, at most once a day."""
-    version_max: Annotated[int, Field(ge=1, le=2**32 - 1)] | None = None
+    rebuild_damaged: bool = True
+    """Whether a node replaces its store by itself: after a wrong checksum, or if the store has filled the volume."""
+    version_max: Annotated[int, Field(ge=FLOOR, le=2**32 - 1)] | None = None
     """Highest cluster version to rise to. Holding it back keeps a downgrade to the previous release possible."""
     form_closed: bool = False
     """Whether a cluster that this node forms refuses from the start what no grant allows. Existing ones stay as is."""

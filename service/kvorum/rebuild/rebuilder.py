@@ -124,6 +124,7 @@ class Rebuilder:
             is_ready=all(passes for _, passes in consensus.status.readiness()),
             is_damaged=standing.is_damaged,
             store_bytes=files.bytes + files.unflushed_bytes,
+            applied_index=standing.applied_index,
             receivers=consensus.snapshots.busy_receivers,
         )
 

@@ -44,6 +44,8 @@ class Report:
     is_ready: bool = False
     is_damaged: bool = False
     store_bytes: int = 0
+    applied_index: int = 0
+    """0.12.0 does not tell it."""
     receivers: list[int] = field(default_factory=list)
     """The members that draw a snapshot from this node."""
 
@@ -55,7 +57,7 @@ class Report:
     def decode(cls, data: bytes) -> Self:
         """Ignores the fields of later releases. Raises RemoteError if the data hold no report."""
         try:
-            found = json.loads(data)
+            found = {"applied_index": 0} | json.loads(data)
             values = {each.name: found[each.name] for each in fields(cls)}
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             msg = f"the report on a rebuild does not parse: {error!r}"

@@ -1,4 +1,4 @@
-"""When a rebuild may begin. Each refusal names the way that works."""
+"""When a rebuild may begin, and when a full node may discard its data. Each refusal names the way that works."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kvorum.storage.layout import STORE_NAME
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum.core.ids import NodeId
+    from kvorum.core.ids import Index, NodeId
 
 DAY_MS: Final = 24 * 60 * 60 * 1000
 
@@ -74,3 +74,16 @@ def flaw_of_turn(peers: Sequence[Report], own_id: NodeId) -> str | None:
     busy = [peer.node_id for peer in peers if peer.phase in Phase.RUNNING]
     busy += [receiver for peer in peers for receiver in peer.receivers if receiver != own_id]
     return f"node {busy[0]} is getting a new store, and one node may do so at a time; wait for it" if busy else None
+
+
+def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, room_bytes: float) -> str | None:
+    """Safety: a quorum without this node must hold all that it has acknowledged, and its log ends at ``last_index``."""
+    holders = [each for each in voters if each.is_ready and not each.is_damaged and each.applied_index >= last_index]
+    if len(holders) < quorum:
+        return "no healthy majority has confirmed that it holds all of this node's writes; start the other nodes"
+    if max(each.store_bytes for each in holders) > room_bytes:
+        return (
+            f"the volume has room for a store of {room_bytes / 1e6:,.0f} MB, and the other nodes' stores are larger. "
+            "Delete keys, or enlarge the volume"
+        )
+    return None

@@ -70,6 +70,10 @@ class Plan(NamedTuple):
     """Until the store is full. The less is left, the less garbage is worth a sweep."""
     next_store_may_take_bytes: float = inf
     """What a rebuild may write beside the present store. The quota does not count that."""
+    only_store_may_take_bytes: float = inf
+    """How large a store may be that takes the place of the present one, and leaves the headroom free."""
+    is_headroom_used_up: bool = False
+    """Whether less than half of the headroom is free on the store's disk."""
     log_for_archive_bytes: float = inf
     """By how much the log may grow for an archiver that lags."""
     log_for_snapshot_bytes: float = inf
@@ -149,6 +153,8 @@ def plan(limits: Limits, disks: Disks, usage: Usage, last: Plan) -> Plan:
         is_over_quota=until_quota_bytes <= 0,
         store_may_grow_bytes=store_may_grow_bytes,
         next_store_may_take_bytes=may_grow[disks.next_store],
+        only_store_may_take_bytes=disks.store.free_bytes + usage.store.bytes - headroom.size_bytes,
+        is_headroom_used_up=disks.store.free_bytes < headroom.size_bytes / 2,
         log_for_archive_bytes=min(may_grow[disks.log], _until_share(limits, disks, usage)),
         log_for_snapshot_bytes=store_may_grow_bytes if shares_disk else may_grow[disks.log],
         must_trim_log=headrooms[disks.log].is_used_up,

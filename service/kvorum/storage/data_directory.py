@@ -122,7 +122,7 @@ class DataDirectory:
                 what to do.
 
         Durable:
-            The incarnation: a random number that never changes.
+            The incarnation: a random number that only `discard` changes.
         """
         try:
             return cls._open(path)
@@ -160,8 +160,7 @@ class DataDirectory:
             undo.callback(_unlock, lock)
             hand_over(path / LOCK, owner)
             if not (path / IDENTITY).exists():
-                # Nonzero: an incarnation of 0 means "not known yet" everywhere else.
-                _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
+                _write_identity(path, _new_incarnation(), None)
             directory = cls(pin, lock, *_read_identity(path))
             undo.callback(directory.visit.end)
             close_to_others(path)
@@ -390,9 +389,24 @@ class DataDirectory:
             refuse_algorithm(self.path, self._algorithm, algorithm)
         self._algorithm = algorithm
 
+    def discard(self) -> None:
+        """
+        Turn this directory into a new one that belongs to no cluster, in one atomic step. The next start clears it.
+
+        Raises:
+            OutOfSpaceError: The disk is full.
+            StorageFailedError: It could not be made durable.
+        """
+        incarnation = _new_incarnation()
+        try:
+            _write_identity(self._here, incarnation, None)
+        except OSError as error:
+            raise failure(self.path, error) from error
+        self.incarnation, self._cluster_id, self._marks = incarnation, None, frozenset()
+
     def clear(self) -> None:
         """
-        Delete log and store of a directory that belongs to no cluster, left by an interrupted start.
+        Delete log and store of a directory that belongs to no cluster, left by `discard` or an interrupted start.
 
         Raises:
             OutOfSpaceError: The disk is full.
@@ -406,6 +420,8 @@ class DataDirectory:
             sync_directory(self._here)
         except OSError as error:
             raise refusal(self.path, error) from error
+        if self.installed is not None:
+            self.set_store(self.state_path, None)
 
     def _keep(self, cluster_id: bytes | None, marks: frozenset[str]) -> None:
         try:
@@ -619,6 +635,11 @@ def _checksum(incarnation: str, cluster_id: str | None, marks: frozenset[str], a
     """
     others = [] if algorithm == DEFAULT else [algorithm]
     return zlib.crc32(" ".join([str(FORMAT), incarnation, str(cluster_id), *sorted(marks), *others]).encode())
+
+
+def _new_incarnation() -> Incarnation:
+    """Nonzero: an incarnation of 0 means "not known yet" everywhere else."""
+    return secrets.randbelow(2**64 - 1) + 1
 
 
 def _write_identity(

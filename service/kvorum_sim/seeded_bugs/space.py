@@ -10,6 +10,7 @@ from kvorum_sim.space.story import KIND
 _CUTTER: Final = "consensus.upkeep.compaction:LogCutter"
 _UPKEEP: Final = "consensus.upkeep.upkeep:Upkeep"
 _CONSENSUS: Final = "consensus.consensus:Consensus"
+_DISCARD: Final = "rebuild.rules:flaw_of_discard"
 
 
 def _bug(name: str, text: str, *edits: Edit) -> Bug:
@@ -19,6 +20,11 @@ def _bug(name: str, text: str, *edits: Edit) -> Bug:
 def _bug_of_a_case(name: str, text: str, test: str, *edits: Edit) -> Bug:
     """Random histories have no archiver, snapshot, slow compaction or large burst."""
     return Bug(f"space: {name}", 0, text, edits, tests=(f"sim/test_full_volumes.py::{test}",))
+
+
+def _bug_of_healing(name: str, text: str, test: str, *edits: Edit) -> Bug:
+    """Random histories have equal volumes, and no rebuild."""
+    return Bug(f"space: {name}", 0, text, edits, tests=(f"sim/test_small_volumes_heal.py::{test}",))
 
 
 BUGS: Final = (
@@ -63,6 +69,30 @@ BUGS: Final = (
         "The leader forgets that the peers have grown since their last reports.",
         "test_stream_that_outruns_the_reports_of_the_peers_leaves_the_headroom",
         edit("space.plan:plan", ("last.lows.after", "Lows().after")),
+    ),
+    _bug_of_healing(
+        "small volume has no room for a rebuild",
+        "The plan keeps the whole of database.reserve_bytes free, even on a smaller volume.",
+        "test_volume_below_the_default_reserve_takes_a_rebuild",
+        edit("space.plan:plan", ("limits.min_free_on(disk)", "limits.min_free_bytes")),
+    ),
+    _bug_of_healing(
+        "full node waits for ever",
+        "Nodes don't tell how far they have applied, so a full node never learns that they hold its writes.",
+        "test_full_node_returns_once_the_data_fit_its_volume",
+        edit("rebuild.rebuilder:Rebuilder.report", ("applied_index=standing.applied_index", "applied_index=0")),
+    ),
+    _bug_of_healing(
+        "full node discards in vain",
+        "A full node discards its data although the new store will not fit.",
+        "test_full_node_returns_once_the_data_fit_its_volume",
+        edit(_DISCARD, ("> room_bytes", "< 0")),
+    ),
+    _bug_of_healing(
+        "full node discards beside a minority",
+        "A full node discards its data on the word of one other node.",
+        "test_full_node_keeps_data_that_may_be_needed",
+        edit(_DISCARD, ("len(holders) < quorum", "not holders")),
     ),
     _bug(
         "reserve is never opened",

@@ -7,7 +7,7 @@ from urllib.error import HTTPError
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.support.damage import COUNT, fill, flip_value, is_damaged, key_of, value_of
+from tests.support.damage import BY_HAND, COUNT, fill, flip_value, is_damaged, key_of, value_of
 from tests.support.harness import Writers, ask, kvorum, save, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -34,7 +34,7 @@ async def overwrite(cluster, number):
 
 async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emptied(make_cluster, tmp_path):
     """The mark outlasts a kill, and `status` and `check` report it."""
-    cluster = make_cluster(patient=False)
+    cluster = make_cluster(settings=BY_HAND, patient=False)
     await cluster.serve()
     await fill(cluster)
     damaged, healthy, _ = cluster.nodes
@@ -64,7 +64,7 @@ async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emp
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 async def test_two_nodes_that_cannot_apply_still_vote_and_are_replaced_in_turn(make_cluster, algorithm):
     """The healthy node takes writes with their votes, and fills their empty directories."""
-    cluster = make_cluster(settings=f'[consensus]\nalgorithm = "{algorithm}"', patient=False)
+    cluster = make_cluster(settings=f'{BY_HAND}[consensus]\nalgorithm = "{algorithm}"', patient=False)
     leader = await cluster.serve()
     await fill(cluster)
     follower, healthy = await cluster.followers()
@@ -93,7 +93,7 @@ async def test_two_nodes_that_cannot_apply_still_vote_and_are_replaced_in_turn(m
 @pytest.mark.extended
 async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_mark_away(make_cluster):
     """A `get` meets the damage. Later the node falls behind the others' logs."""
-    cluster = make_cluster(patient=False)
+    cluster = make_cluster(settings=BY_HAND, patient=False)
     await cluster.serve()
     await fill(cluster)
     damaged, *others = cluster.nodes
@@ -119,7 +119,7 @@ async def test_damaged_node_serves_when_it_is_needed_and_a_snapshot_takes_the_ma
 @pytest.mark.extended
 async def test_compaction_that_meets_damage_ends_no_member(make_cluster):
     """RocksDB refuses all writes afterwards. The node notices that without a write."""
-    cluster = make_cluster(patient=False)
+    cluster = make_cluster(settings=BY_HAND, patient=False)
     await cluster.serve()
     await fill(cluster)
     damaged, healthy, _ = cluster.nodes
@@ -154,7 +154,7 @@ async def test_only_node_serves_reads_after_a_compaction_has_met_damage(make_clu
 @pytest.mark.extended
 async def test_search_for_queues_marks_the_damage_that_it_meets(make_cluster):
     """The first scrape begins that search."""
-    cluster = make_cluster()
+    cluster = make_cluster(settings=BY_HAND)
     await cluster.serve()
     await fill(cluster)
     for number in range(COUNT):

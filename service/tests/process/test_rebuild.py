@@ -9,12 +9,11 @@ import pytest
 
 from kvorum.admin.client import AdminClient
 from kvorum_client import KvorumClient
-from tests.support.damage import fill, flip, flip_value, is_damaged, key_of
+from tests.support.damage import BY_HAND, fill, flip, flip_value, is_damaged, key_of
 from tests.support.harness import ask, kvorum, says, write
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
-BY_ITSELF = "[cluster]\nrebuild_damaged = true\n"
 HOLD_COPY = """
 import asyncio, os, kvorum.cli
 from kvorum.consensus.upkeep.snapshots import Snapshots
@@ -70,7 +69,7 @@ async def writer(cluster):
 @pytest.mark.parametrize(("algorithm", "is_marked"), [("raft", True), ("paxos", True), ("raft", False)])
 async def test_leader_is_rebuilt_through_another_node_and_stays_a_voter(make_cluster, algorithm, is_marked):
     """The members never change."""
-    cluster = make_cluster(settings=f'[consensus]\nalgorithm = "{algorithm}"', patient=False)
+    cluster = make_cluster(settings=f'{BY_HAND}[consensus]\nalgorithm = "{algorithm}"', patient=False)
     await cluster.serve()
     await fill(cluster)
     leader, (follower, _) = await cluster.leader(), await cluster.followers()
@@ -90,7 +89,7 @@ async def test_leader_is_rebuilt_through_another_node_and_stays_a_voter(make_clu
 @pytest.mark.extended
 async def test_two_stuck_nodes_rebuild_by_themselves_in_turn_and_once_a_day(make_cluster):
     """The day counts across a restart. The command still works then."""
-    cluster = make_cluster(settings=BY_ITSELF, patient=False)
+    cluster = make_cluster(patient=False)
     await cluster.serve()
     await fill(cluster)
     stuck = await cluster.followers()
@@ -119,7 +118,7 @@ async def test_two_stuck_nodes_rebuild_by_themselves_in_turn_and_once_a_day(make
 @pytest.mark.extended
 async def test_node_votes_during_its_rebuild_when_a_healthy_follower_dies(make_cluster, tmp_path):
     """The copy stands still until the test lets it go on. Meanwhile no second rebuild begins."""
-    cluster = make_cluster(patient=False)
+    cluster = make_cluster(settings=BY_HAND, patient=False)
     damaged, release = cluster.nodes[2], tmp_path / "release"
     damaged.program = [damaged.program[0], "-c", HOLD_COPY.format(release=str(release))]
     await cluster.serve()

@@ -52,7 +52,7 @@ async def test_scan_marks_a_damaged_node_which_serves_on(make_cluster, file):
 @pytest.mark.extended
 async def test_outvoted_replica_steps_aside_until_it_is_rebuilt(make_cluster, tmp_path):
     """The cluster is idle, so no entry follows the index of a scan. Nodes may rebuild by themselves."""
-    cluster = make_cluster(3, OFTEN + "[cluster]\nrebuild_damaged = true\n", patient=False)
+    cluster = make_cluster(3, OFTEN, patient=False)
     await cluster.serve()
     await fill(cluster)
     odd, others = await outvote(cluster, 7), cluster.nodes[1:]

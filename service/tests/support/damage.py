@@ -11,6 +11,7 @@ from tests.support.harness import ask
 from tests.support.waiting import eventually
 
 COUNT = 600
+BY_HAND = "[cluster]\nrebuild_damaged = false\n"
 OFTEN = "[scan]\ninterval_seconds = 1\n"
 
 

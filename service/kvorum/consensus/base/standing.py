@@ -36,6 +36,7 @@ class Silence:
     SYNC_HANGS: Final = "a sync of the log hangs"
     INSTALLING: Final = "its log and store are being replaced"
     REMOVED: Final = "the cluster has removed it"
+    DISCARDED: Final = "it has given its data directory up"
 
 
 SPACE: Final = frozenset((Silence.LOG_FULL, Silence.STORE_FULL, Silence.RESERVE_USED))

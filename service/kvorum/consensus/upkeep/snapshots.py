@@ -21,7 +21,7 @@ from kvorum.consensus.base.standing import Silence
 from kvorum.consensus.loop.scheduler import PacedWalk
 from kvorum.consensus.loop.tasks import create_task
 from kvorum.core.entries import Entry, EntryKind
-from kvorum.core.errors import RemoteError, StorageFailedError, WriteStalledError
+from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError, WriteStalledError
 from kvorum.core.machine import Role, SnapshotInstalled, SnapshotSent
 from kvorum.core.snapshot import Manifest
 from kvorum.observe.histogram import LatencyHistogram
@@ -140,6 +140,8 @@ class Snapshots:
         """While a `replacement` has the staging area: the index after which it needs the log."""
         self.was_offered = False
         """Whether the leader has offered a snapshot during that time."""
+        self.lacks_space = False
+        """Whether the last snapshot that this node has drawn from an offer has met a full disk."""
         self.durations = {step: LatencyHistogram(0.1, 12) for step in ("send", "receive", "install")}
         """Of what succeeded; whoever sends waits for whoever receives."""
         self.sent_total = 0
@@ -365,10 +367,12 @@ class Snapshots:
         standing, index = self._standing, 0
         try:
             index = await self._fetch_and_install(peer)
+            self.lacks_space = False
         except (RemoteError, StorageFailedError) as error:
             # Safety: once the switch to the new store has begun, nobody may go on as if the install had failed.
             if self._switching:
                 raise
+            self.lacks_space = isinstance(error, OutOfSpaceError)
             self._logger.warning("no snapshot this time", peer=peer, reason=str(error))
         except asyncio.CancelledError:
             if not self._switching:

@@ -1,6 +1,7 @@
 """What starts a rebuild, and what forbids one."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -37,6 +38,31 @@ def test_source_must_be_healthy_and_small_enough():
     assert rules.flaw_of_source(Report(store_bytes=9), 9) is None
     assert "two stores don't fit" in rules.flaw_of_source(Report(store_bytes=9), 8)
     assert "no healthy leader" in rules.flaw_of_source(Report(is_damaged=True), 9)
+
+
+HOLDER = Report(is_ready=True, applied_index=7, store_bytes=9)
+
+
+@pytest.mark.parametrize(
+    ("change", "flaw"),
+    [
+        ({"is_ready": False}, "no healthy majority"),
+        ({"is_damaged": True}, "no healthy majority"),
+        ({"applied_index": 6}, "no healthy majority"),
+        ({"store_bytes": 10}, "stores are larger"),
+    ],
+)
+def test_full_node_discards_only_beside_a_quorum_that_holds_its_whole_log(change, flaw):
+    """The log ends at 7, and the volume has room for 9 bytes."""
+    assert rules.flaw_of_discard([HOLDER, HOLDER], 2, 7, 9) is None
+    assert flaw in rules.flaw_of_discard([HOLDER, replace(HOLDER, **change)], 2, 7, 9)
+
+
+def test_report_of_the_previous_release_vouches_for_no_write():
+    """0.12.0 tells no applied index."""
+    told = json.loads(HOLDER.encode())
+    del told["applied_index"]
+    assert Report.decode(json.dumps(told).encode()) == replace(HOLDER, applied_index=0)
 
 
 def test_report_has_the_field_that_the_previous_release_requires():
