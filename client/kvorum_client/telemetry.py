@@ -38,9 +38,9 @@ class Telemetry(Observer):
     """
     An `Observer` for OpenTelemetry: records a span for each call, and the metric ``db.client.operation.duration``.
 
-    ::
-
-        db = kvorum.connect(url, observer=Telemetry())
+    ```python
+    db = kvorum.connect(url, observer=Telemetry())
+    ```
 
     A span has an event for each failed attempt. The providers default to the global ones.
     """

@@ -14,7 +14,6 @@ import sys
 from os.path import relpath
 from pathlib import Path
 
-from api_reference import reference
 from command_reference import commands
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -37,7 +36,7 @@ NOTES = {
 }
 """The design notes of each package that has some."""
 
-GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
+GENERATED = {"Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
 
 ITEM = re.compile(r"^- (?:\*\*(.+?):\*\* )?(.+)", re.MULTILINE)
@@ -62,6 +61,22 @@ scheme = "default"
 [[project.theme.palette]]
 media = "(prefers-color-scheme: dark)"
 scheme = "slate"
+
+[project.plugins.mkdocstrings.handlers.python]
+paths = ["../client", "../service"]
+
+[project.plugins.mkdocstrings.handlers.python.options]
+preload_modules = ["kvorum_idl", "kvorum_client"]
+filters = ["!^_"]
+members_order = "source"
+group_by_category = false
+heading_level = 3
+show_root_heading = true
+show_source = false
+show_attribute_values = false
+separate_signature = true
+show_signature_annotations = true
+docstring_section_style = "list"
 """
 
 

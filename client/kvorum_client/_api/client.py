@@ -58,10 +58,10 @@ class KvorumClient(Reads, Inquiries):
 
     A client belongs to one event loop: create one inside each ``asyncio.run``, and after a fork.
 
-    ::
-
-        async with KvorumClient(["10.0.0.1:9090", "10.0.0.2:9090"]) as client:
-            await client.set(b"key", b"value")
+    ```python
+    async with KvorumClient(["10.0.0.1:9090", "10.0.0.2:9090"]) as client:
+        await client.set(b"key", b"value")
+    ```
 
     Keys and values may also be ``str`` (written as UTF-8), ``bytearray`` or ``memoryview``; results are ``bytes``.
 
@@ -361,10 +361,10 @@ class KvorumClient(Reads, Inquiries):
         """
         Watch a prefix or key ranges; returns an async iterator of their changes, in commit order and without gaps.
 
-        ::
-
-            async for event in client.watch(b"config/"):
-                print(event.key, event.value)
+        ```python
+        async for event in client.watch(b"config/"):
+            print(event.key, event.value)
+        ```
 
         The watch fails over between nodes. To get the existing keys too, read them after this call: at any consistency
         level, that read is not older than the start of the watch.

@@ -1,10 +1,10 @@
 """
 Django's cache and sessions.
 
-::
-
-    CACHES = {"default": {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": "file:./app-data"}}
-    SESSION_ENGINE = "kvorum_client.backends.django"
+```python
+CACHES = {"default": {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": "file:./app-data"}}
+SESSION_ENGINE = "kvorum_client.backends.django"
+```
 
 Async methods run the blocking ones in Django's thread for that, because pickling a value may query the ORM.
 """

@@ -1,9 +1,9 @@
 """
 A checkpointer for LangGraph, for ``invoke`` and ``ainvoke`` alike.
 
-::
-
-    graph = builder.compile(checkpointer=KvorumSaver("file:./app-data"))
+```python
+graph = builder.compile(checkpointer=KvorumSaver("file:./app-data"))
+```
 """
 
 from __future__ import annotations

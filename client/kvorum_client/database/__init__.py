@@ -11,10 +11,10 @@ from kvorum_client import _former
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client.database.aio import AsyncDatabase, connect_async
 from kvorum_client.database.blocking import Database, connect
+from kvorum_client.database.decorator import transactional
 from kvorum_client.database.locks.aio import AsyncLease, AsyncLock, LockHolder
 from kvorum_client.database.locks.blocking import Lease, Lock
 from kvorum_client.database.locks.renewal import KeptLease
-from kvorum_client.database.transactional import transactional
 from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncTransaction
 from kvorum_client.database.transactions.blocking import ReadTransaction, Transaction
 from kvorum_client.database.values.codecs import Codec

@@ -64,10 +64,10 @@ def connect_async(
     """
     Open the database at a URL, for asyncio. Nothing is sent before the first call.
 
-    ::
-
-        async with kvorum.connect_async("kvorum://localhost/app") as db:
-            await db.set("greeting", "hello")
+    ```python
+    async with kvorum.connect_async("kvorum://localhost/app") as db:
+        await db.set("greeting", "hello")
+    ```
 
     The arguments and the URL formats are those of `connect`.
     """
@@ -373,11 +373,11 @@ class AsyncDatabase:
         """
         Watch the key ``start`` and the tuples that begin with it; returns an async iterator of their changes.
 
-        ::
-
-            async with db.watch("config") as changes:  # from now on
-                async for change in changes:
-                    ...
+        ```python
+        async with db.watch("config") as changes:  # from now on
+            async for change in changes:
+                ...
+        ```
 
         Changes arrive in commit order and without gaps, also when nodes fail.
 
@@ -396,11 +396,11 @@ class AsyncDatabase:
         """
         Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
 
-        ::
-
-            async with db.mirror("flag") as flags:
-                if flags.get(("flag", "beta")):
-                    ...
+        ```python
+        async with db.mirror("flag") as flags:
+            if flags.get(("flag", "beta")):
+                ...
+        ```
 
         If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
 
@@ -455,10 +455,10 @@ class AsyncDatabase:
         """
         Return a lease, which is renewed while its ``async with`` block runs. Its keys are deleted when it ends.
 
-        ::
-
-            async with db.lease(ttl=10) as lease:
-                await db.set(("workers", name), address, lease=lease)
+        ```python
+        async with db.lease(ttl=10) as lease:
+            await db.set(("workers", name), address, lease=lease)
+        ```
 
         If this process dies, the lease expires after ``ttl`` seconds.
         """
@@ -468,10 +468,10 @@ class AsyncDatabase:
         """
         Return a distributed lock, to acquire with ``async with`` or with `AsyncLock.acquire`.
 
-        ::
-
-            async with db.lock("report"):
-                ...  # cancelled if the lock is lost
+        ```python
+        async with db.lock("report"):
+            ...  # cancelled if the lock is lost
+        ```
 
         The lock is not reentrant: a holder that asks for it again waits until the timeout.
 

@@ -44,11 +44,11 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
     """
     Open the database at a URL, for code without asyncio.
 
-    ::
-
-        db = kvorum.connect("file:./app-data")
-        db.set("greeting", "hello")
-        print(db.get("greeting"))
+    ```python
+    db = kvorum.connect("file:./app-data")
+    db.set("greeting", "hello")
+    print(db.get("greeting"))
+    ```
 
     Args:
         url: The location of the database; by default the environment variable KVORUM_URL.

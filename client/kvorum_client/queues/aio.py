@@ -34,15 +34,15 @@ class AsyncQueue:
     """
     A durable job queue for any number of producers and workers, for asyncio.
 
-    ::
+    ```python
+    orders = kvorum.AsyncQueue(db, "orders")
+    await orders.put({"item": "tea"})
 
-        orders = kvorum.AsyncQueue(db, "orders")
-        await orders.put({"item": "tea"})
+    async def ship(tr, job):
+        tr.add(("shipped", job.value["item"]))
 
-        async def ship(tr, job):
-            tr.add(("shipped", job.value["item"]))
-
-        await orders.work(ship)
+    await orders.work(ship)
+    ```
 
     Args:
         db: The database that stores the queue, under ``("kvorum.queues", name)``. Its codec encodes the jobs' values.

@@ -34,9 +34,9 @@ class AsyncSchedule:
     """
     Enqueues a job at each due time of a cron line. However many processes run it, each due time gets one job.
 
-    ::
-
-        await kvorum.AsyncSchedule(reports, "nightly", "30 2 * * *", timezone="Europe/Oslo").run()
+    ```python
+    await kvorum.AsyncSchedule(reports, "nightly", "30 2 * * *", timezone="Europe/Oslo").run()
+    ```
 
     Args:
         queue: The queue that gets the jobs. Their `Job.due_at` is the due time.

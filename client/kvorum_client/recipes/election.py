@@ -45,10 +45,10 @@ class AsyncElection:
     """
     A leader election, as one candidate or observer sees it. Candidates lead in the order in which they campaign.
 
-    ::
-
-        async with kvorum.AsyncElection(db, "scheduler").leading("10.0.0.7:8000"):
-            ...  # cancelled if the leadership is lost
+    ```python
+    async with kvorum.AsyncElection(db, "scheduler").leading("10.0.0.7:8000"):
+        ...  # cancelled if the leadership is lost
+    ```
 
     Args:
         db: The database that stores the election. Its codec encodes the candidates' values.

@@ -39,11 +39,11 @@ class AsyncRateLimiter:
     """
     A fixed-window rate limiter: allows each key ``limit`` hits every ``per`` seconds, across all processes.
 
-    ::
-
-        logins = kvorum.AsyncRateLimiter(db, "logins", 5, per=60)
-        if not (hit := await logins.hit(address)):
-            ...  # answer 429, with hit.retry_after
+    ```python
+    logins = kvorum.AsyncRateLimiter(db, "logins", 5, per=60)
+    if not (hit := await logins.hit(address)):
+        ...  # answer 429, with hit.retry_after
+    ```
 
     Windows begin at multiples of ``per`` on the callers' clocks. So twice the limit can pass around a window's end.
 

@@ -21,11 +21,11 @@ class AsyncSemaphore:
     """
     A distributed semaphore, which grants its permits in the order of the requests. asyncio tasks may share it.
 
-    ::
-
-        exports = kvorum.AsyncSemaphore(db, "exports", 3)
-        async with exports.permit():
-            ...  # cancelled if the permit is lost
+    ```python
+    exports = kvorum.AsyncSemaphore(db, "exports", 3)
+    async with exports.permit():
+        ...  # cancelled if the permit is lost
+    ```
 
     Args:
         db: The database that stores the semaphore.

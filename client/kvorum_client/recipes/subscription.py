@@ -61,12 +61,12 @@ class AsyncSubscription:
     """
     A durable watch: calls a handler for each change in order, and commits the handler's writes exactly once.
 
-    ::
+    ```python
+    async def index(tr, change):
+        ...
 
-        async def index(tr, change):
-            ...
-
-        await kvorum.AsyncSubscription(db, "search index", "product").run(index)
+    await kvorum.AsyncSubscription(db, "search index", "product").run(index)
+    ```
 
     The position is stored, so the subscription resumes after a restart. Of all processes that run the subscription, one
     is active and the others stand by.

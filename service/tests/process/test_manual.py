@@ -100,7 +100,11 @@ def test_what_stands_beside_the_calls_of_another_library_runs(library):
 
 @pytest.mark.extended
 def test_documentation_builds_and_every_link_leads_somewhere():
-    """`make docs` fails on a link to a page or a heading that does not exist. The navigation has every page."""
+    """
+    `make docs` fails on a link to a page or a heading that does not exist. The navigation has every page.
+
+    The API reference has the public paths, inherited methods, and back ends whose frameworks are not installed.
+    """
     built = subprocess.run(
         [sys.executable, str(DOCS / "scripts/build_site.py")], capture_output=True, text=True, timeout=240, check=False
     )
@@ -109,6 +113,11 @@ def test_documentation_builds_and_every_link_leads_somewhere():
     assert (ROOT / "build" / "site" / "client" / "index.html").exists()
     pages, navigation = ROOT / "build" / "pages", (ROOT / "build" / "zensical.toml").read_text(encoding="utf-8")
     assert [path for path in pages.rglob("*.md") if f'"{path.relative_to(pages)}"' not in navigation] == []
+    reference = (ROOT / "build/site/api/index.html").read_text(encoding="utf-8")
+    described = set(re.findall(r'<h\d id="([\w.]+)"', reference))
+    assert {f"kvorum.{name}" for name in kvorum.__all__} <= described
+    assert {"kvorum.Transaction.get", "kvorum_client.backends.django.SessionStore.load"} <= described
+    assert [name for name in described if "._" in name or ".database." in name] == []
 
 
 # --- the README and the pages for operators ------------------------------------------------------------------------

@@ -268,15 +268,15 @@ class Tasks(ScheduleCalls):
     """
     A task application: the registry of a program's tasks and schedules, and their database.
 
-    ::
+    ```python
+    app = kvorum.Tasks("kvorum://localhost/shop")
 
-        app = kvorum.Tasks("kvorum://localhost/shop")
+    @app.task
+    def add(a: int, b: int) -> int:
+        return a + b
 
-        @app.task
-        def add(a: int, b: int) -> int:
-            return a + b
-
-        add.enqueue(1, 2).result()
+    add.enqueue(1, 2).result()
+    ```
 
     Args:
         source: A database, or a URL, which is opened at the first use. By default the URL in KVORUM_URL.

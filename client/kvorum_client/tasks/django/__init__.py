@@ -1,10 +1,10 @@
 """
 Tasks in a Django site; docs/tasks/django.md is the manual.
 
-::
-
-    INSTALLED_APPS += ["kvorum_client.tasks.django"]
-    TASKS = {"default": {"BACKEND": "kvorum_client.tasks.django.KvorumBackend", "OPTIONS": {"URL": "file:./app-data"}}}
+```python
+INSTALLED_APPS += ["kvorum_client.tasks.django"]
+TASKS = {"default": {"BACKEND": "kvorum_client.tasks.django.KvorumBackend", "OPTIONS": {"URL": "file:./app-data"}}}
+```
 """
 
 from kvorum_client.backends.extras import extra

@@ -1,25 +1,29 @@
-"""The API reference describes the back ends, although their frameworks are not installed."""
+"""docs/api.md names what mkdocstrings describes. process/test_manual.py builds the page."""
 
 import re
-import runpy
 from pathlib import Path
 
-import pytest
+import kvorum
 
 ROOT = Path(__file__).resolve().parents[4]
+PAGE = (ROOT / "docs/api.md").read_text(encoding="utf-8")
 
 
-@pytest.mark.slow
+def test_reference_has_the_names_of_kvorum():
+    """It has each public name once, and no other."""
+    members = re.search(r"^::: kvorum\n.*?members: \[(.*?)\]", PAGE, re.MULTILINE | re.DOTALL)[1]
+    named = re.findall(r"\w+", members) + re.findall(r"^::: kvorum\.(\w+)$", PAGE, re.MULTILINE)
+
+    assert sorted(named) == sorted(kvorum.__all__)
+
+
 def test_reference_has_every_back_end():
-    """Also a class that its module only imports, and the arguments that a class inherits."""
-    page = runpy.run_path(str(ROOT / "docs/scripts/api_reference.py"))["reference"]()
+    """They are found in the source, because their frameworks are not installed."""
     defined = {
         f"{path.stem}.{name}"
         for path in (ROOT / "client/kvorum_client/backends").glob("[a-z]*.py")
         for name in re.findall(r"^class (\w*Kvorum\w+)", path.read_text(encoding="utf-8"), re.MULTILINE)
     }
 
-    described = set(re.findall(r"^## `kvorum_client\.backends\.(.+)`$", page, re.MULTILINE))
-    assert described >= defined | {"cache.Cache", "django.SessionStore"}
-    assert "\nAsyncKvorumManager(url: Source = None, channel: str = 'socketio', *," in page
-    assert "\n### `SessionStore.load`\n" in page
+    assert "django.KvorumCache" in defined
+    assert defined <= set(re.findall(r"^::: kvorum_client\.backends\.(.+)$", PAGE, re.MULTILINE))

@@ -49,14 +49,14 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
     """
     Decorate a function so that it runs in a transaction when it is called with a database.
 
-    ::
+    ```python
+    @kvorum.transactional
+    def move(tr, source, target, amount):
+        tr.set(source, tr.get(source, 0) - amount)
+        tr.set(target, tr.get(target, 0) + amount)
 
-        @kvorum.transactional
-        def move(tr, source, target, amount):
-            tr.set(source, tr.get(source, 0) - amount)
-            tr.set(target, tr.get(target, 0) + amount)
-
-        move(db, "ana", "bo", 5)
+    move(db, "ana", "bo", 5)
+    ```
 
     The function may run several times, so it must have no side effects outside the transaction. For an `AsyncDatabase`,
     write ``async def``. The database may be any argument, so methods can be decorated too; the first database or
