@@ -40,4 +40,3 @@ kvorum:
   cache: {maxBytes: 32Mi}
   config:
     rocksdb: {block_cache_size_mb: 32, write_buffer_size_mb: 16, max_write_buffer_number: 2}
-    cluster: {rebuild_damaged: true} # a pod with damaged data repairs itself

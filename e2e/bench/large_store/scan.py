@@ -72,7 +72,7 @@ def filled_cluster(folder: Path, keys: int, interval_s: int) -> Iterator[Kvorum]
         cluster.fill(range(keys), cold_pair, KEYS_PER_COMMIT)
         settle([cluster])
     delete_row(cluster.data_directory(ALTERED_NODE), cold_pair(keys // 2)[0])
-    with Kvorum(folder, f"[scan]\ninterval_seconds = {interval_s}\n") as cluster:
+    with Kvorum(folder, f"[scan]\ninterval_seconds = {interval_s}\n[cluster]\nrebuild_damaged = false\n") as cluster:
         cluster.wait(lambda: all(node.ready() for node in cluster.nodes), "ready nodes")
         yield cluster
 
