@@ -6,7 +6,7 @@ import ipaddress
 import re
 from functools import lru_cache
 
-from kvorum_idl.endpoints import split_endpoint as split_endpoint  # noqa: PLC0414 - for settings.py
+from kvorum_idl.endpoints import split_endpoint
 
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 

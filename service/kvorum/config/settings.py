@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias, cast
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
-from kvorum.config.endpoints import listen_host, split_endpoint
+from kvorum.config.endpoints import listen_host
 from kvorum.config.listening import LOCALHOST
 from kvorum.config.moment import END, is_end, read_time_ms
 from kvorum.config.pod import Pod
@@ -23,6 +23,8 @@ from kvorum.core.cluster_version import FLOOR
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.engines import ENGINES
 from kvorum.core.operations import CONSISTENCY_ALIASES, Consistency
+from kvorum_idl.endpoints import DEFAULT_PORT, split_endpoint
+from kvorum_idl.text import BOOLEANS
 
 if TYPE_CHECKING:
     # Type checkers cannot read the registries.
@@ -35,9 +37,6 @@ else:
 
 _MIB = 1024 * 1024
 _DAY_MS = 86_400_000
-
-TRUE = frozenset(("true", "1", "yes", "on"))
-FALSE = frozenset(("false", "0", "no", "off"))
 
 
 def _lower(value: object) -> object:
@@ -58,7 +57,7 @@ def _log_level(value: object) -> object:
 def _callers(value: object) -> object:
     """Accept true and false, the values of earlier releases."""
     word = str(value).lower()
-    return "local" if word in TRUE else "nobody" if word in FALSE else word
+    return ("local" if BOOLEANS[word] else "nobody") if word in BOOLEANS else word
 
 
 def _engine(value: object) -> object:
@@ -436,7 +435,7 @@ class Settings(BaseModel):
     """Listed nodes that will never start; this node forms the cluster without waiting for them."""
     multi_node: bool = False
     """True iff `replica_endpoints` is present; a standalone node opens no peer port."""
-    client_port: int = 9090
+    client_port: int = DEFAULT_PORT
     """Port to listen on, at the addresses of `Deployment.listen`."""
     is_listen_default: bool = False
     """Whether no setting or flag has given `Deployment.listen`."""

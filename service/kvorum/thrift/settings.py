@@ -6,13 +6,14 @@ from dataclasses import dataclass
 
 from kvorum.config.listening import EVERYWHERE
 from kvorum.core import limits
+from kvorum_idl.endpoints import DEFAULT_PORT
 
 
 @dataclass(frozen=True, slots=True)
 class ThriftSettings:
     """Port, bounds and switches of the client edge (contract sections 1.3, 8, 9, 12); times in seconds."""
 
-    port: int = 9090
+    port: int = DEFAULT_PORT
     """0 takes any free port; `ThriftServer.port` tells which."""
     hosts: tuple[str, ...] = EVERYWHERE
     request_timeout_s: float = 10.0

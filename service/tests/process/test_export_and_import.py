@@ -88,6 +88,7 @@ CLEAN = '{"key": "é", "value": 1}\n{"key": ["a", 2], "text": "[2]", "ttl": 5}\n
         CLEAN.replace("\n", "\r\n").encode("utf-8-sig"),
         CLEAN.replace("\n", "\r").encode(),
         CLEAN.encode("utf-16"),
+        CLEAN.encode("utf-16-be"),
         ("\n  " + CLEAN.replace("\n", " \n\n")).rstrip().encode(),
     ],
 )
