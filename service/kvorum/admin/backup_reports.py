@@ -27,13 +27,12 @@ def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: 
     try:
         client.post("/admin/backup", report)
     except AdminError as problem:
-        if "older release" not in str(problem):
-            return f"the backup is good, but kvorum status may not show it: {problem}"
+        return f"the backup is good, but kvorum status may not show it: {problem}"
     return None
 
 
 def report_retention(client: AdminClient, before: Timeline, after: Timeline) -> None:
-    """Tell the cluster what is left of an archive. Its archiver may have stopped; nodes before 0.6.0 refuse this."""
+    """Tell the cluster what is left of an archive. Its archiver may have stopped."""
     if before.end is not None and after.windows:
         report = {"cluster_id": after.cluster_id, "archived": before.end.last, "oldest": asdict(after.windows[0])}
         with suppress(AdminError):

@@ -89,7 +89,7 @@ class Copier:
         """Of the last round."""
         self._writer: ArchiveWriter | None = None
         self._unstored: Sealed | None = None
-        self._urgent = self._gap = self._is_old_node = False
+        self._urgent = self._gap = False
         self._stored_at = self._written_at = self._failed_at = -inf
         self._problem: object = None
         self._warned: object = None
@@ -139,7 +139,6 @@ class Copier:
         while True:
             writer, run = self._writer, self.run
             answer = self._nodes.entries(None if writer is None else writer.last)
-            self._is_old_node = answer.archiver is None
             if writer is None or run is None or not _continues(writer, answer):
                 self._store(writer.seal() if writer is not None and writer.waiting_bytes else None)
                 self._writer = None
@@ -195,7 +194,7 @@ class Copier:
             message = "the nodes belong to different clusters; see kvorum status"
             raise AdminError(message)
         run = Run(cluster_id, (after, end.until_ms if end and after == end.last else answer.time_ms), after)
-        before = answer.archiver or {}
+        before = answer.archiver
         if end and after == end.last == before.get("stored") and suits(self._keys, before.get("keys")):
             run.keys_after = before["keys_after"]
         if end is not None and after > end.last:
@@ -235,7 +234,7 @@ class Copier:
             window = replace(window, last=last, until_ms=until_ms)
         report = {
             "cluster_id": run.cluster_id,
-            "stored": last - self._is_old_node,  # those would cut the entry by which they confirm the archive's end
+            "stored": last,
             "window": window and asdict(window),
             "failure": self.failure,
             "waits": run.waits,
@@ -257,7 +256,7 @@ class Copier:
         with suppress(AdminError):
             answer = self._nodes.entries(None)
             if answer.cluster_id != run.cluster_id and self._warned != (news := (answer.cluster_id, self.failure)):
-                stored = (answer.archiver or {}).get("stored", answer.applied)
+                stored = answer.archiver.get("stored", answer.applied)
                 self._nodes.report({"cluster_id": answer.cluster_id, "stored": stored, "failure": self.failure})
                 self._warned = news
 

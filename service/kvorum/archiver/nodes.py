@@ -32,11 +32,9 @@ class Answer:
     time_ms: int
     crc: int
     last_backup: int
-    last_backup_keys: list[str] | None = None
-    archiver: dict[str, Any] | None = None
-    """None from a node of release 0.4.0."""
-    last_backup_bytes: int = 0
-    """0 from a node before release 0.6.0."""
+    last_backup_keys: list[str] | None
+    archiver: dict[str, Any]
+    last_backup_bytes: int
 
     def confirms(self, last: int, crc: int) -> bool | None:
         """Whether the entry that was asked for, at this index, has this CRC; None if the node cannot tell."""
@@ -108,9 +106,9 @@ class Nodes:
         ) as response:
             try:
                 head = json.loads(response.headers.get("Kvorum-Log", ""))
-                known = {field.name: head[field.name] for field in fields(Answer)[1:] if field.name in head}
+                known = {field.name: head[field.name] for field in fields(Answer)[1:]}
                 return Answer(parse_records(response.read()), **known)
-            except (OSError, HTTPException, ValueError, TypeError) as problem:
+            except (OSError, HTTPException, ValueError, KeyError, TypeError) as problem:
                 message = f"the answer of {http} cannot be read: {problem!r}"
                 raise AdminError(message) from problem
 

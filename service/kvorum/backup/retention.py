@@ -20,9 +20,11 @@ if TYPE_CHECKING:
     from kvorum.backup.names import Listed
 
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
-"""An archiver's age in the folder of its cluster: all that release 0.4.0 writes and respects."""
-_COPY: Final = b"\n"
-"""In such an object: it only repeats a policy's note, and ends with that note. Releases before 0.6.0 leave it empty."""
+"""
+An archiver's age, as releases up to 0.12.0 have left it in the folder of its cluster.
+
+An empty object is a policy of its own. Any other one only repeats a policy's note, and ends with that note.
+"""
 
 HOW_TO_END: Final = "To end such a policy, delete the file or object of that name."
 
@@ -54,8 +56,6 @@ class Retention:
             wanted += [Policy(ARCHIVER, 0, age_s, own.declared_s) for age_s in _binding(promises) - dated]
             ages = {each.age_s for each in wanted if each.by == ARCHIVER} - {0}
         try:
-            for age_s in ages - promises.keys():
-                history.folder.put(f"keep-for-{age_s}s", _COPY)
             for policy in set(wanted) - set(there):
                 listing.folder.put(policy.name, b"")
         except SnapshotFileError as problem:

@@ -42,7 +42,7 @@ class HashRequest:
         self._index = index
         self._advanced_at = monotonic()
         self.progress: dict[str, int] = {}
-        """The node's latest report. Nodes before 0.11.0 send none."""
+        """The node's latest report."""
 
     async def run(self, is_futile: asyncio.Event) -> str | AdminError | None:
         """
@@ -82,19 +82,10 @@ class HashRequest:
                 if answer.result() is None:
                     is_futile.set()
                 return answer.result()
-            if not self.progress:
-                # An earlier release hashes whenever its loop runs. It cannot be stopped, so a new round must wait too.
-                await asyncio.to_thread(self._look_for_life)
-            elif is_futile.is_set():
+            if is_futile.is_set():
                 return None
             if monotonic() - self._advanced_at >= STALL_S and not answer.done():
                 return NoHashError(f"its hash has not advanced for {STALL_S:g} s; look at the node with kvorum status")
-
-    def _look_for_life(self) -> None:
-        with suppress(AdminError):
-            connection, _ = visit(self._node, PAGE_TIMEOUT_S)
-            connection.close()
-            self._advanced_at = monotonic()
 
     def _note(self, progress: dict[str, int]) -> None:
         if progress != self.progress:

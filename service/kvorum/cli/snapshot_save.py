@@ -265,7 +265,7 @@ class SaveCommand:
             try:
                 listing = Listing(self._to.folder)
                 timeline = listing.history(cluster_id).outline
-                with suppress(AdminError, SnapshotFileError):  # nodes before 0.4.0 cannot tell
+                with suppress(AdminError, SnapshotFileError):
                     if nodes and timeline.backups and _is_passed(timeline, saved) and set_back(nodes, timeline):
                         listing.note_set_back(cluster_id, timeline.last)
                 return listing, listing.catalogue().doubt(cluster_id)

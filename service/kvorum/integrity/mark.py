@@ -28,7 +28,7 @@ UNKNOWN_CAUSE: Final = f"the store's file {DAMAGE_MARK} does not say what was fo
 
 
 def encode_mark(findings: Iterable[Finding]) -> str:
-    """One line for each finding. The cause comes first, because 0.10.0 shows the whole file as the cause."""
+    """One line for each finding."""
     lines = []
     for finding in findings:
         cause, offset = " ".join(finding.cause.splitlines()), "-" if finding.offset is None else finding.offset

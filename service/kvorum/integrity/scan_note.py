@@ -74,13 +74,8 @@ def decode_note(data: bytes) -> Note:
 
 
 def encode_file(state: ScanState) -> bytes:
-    """The file also has the fields of 0.10.0, so a downgrade keeps the schedule and the differences."""
-    unequal = [
-        (replica.node_id, replica.incarnation, f"group {number}")
-        for number, group in enumerate(state.groups())
-        for replica in group
-    ]
-    return _sealed(_state_fields(state) | {"own": None, "unequal": unequal, "is_reading": False, "can_read": False})
+    """The state, as the file `scan` holds it."""
+    return _sealed(_state_fields(state))
 
 
 def decode_file(data: bytes) -> ScanState:

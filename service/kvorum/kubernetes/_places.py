@@ -1,8 +1,7 @@
 """
 Finds the machine and the zone of each member, and reports voters that could take the quorum with them.
 
-The places come from the members' pods, so members of earlier releases are counted too. Every node reads the pods,
-because the leader may be of such a release.
+The places come from the members' pods. Every node reads the pods.
 """
 
 from __future__ import annotations

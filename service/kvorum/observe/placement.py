@@ -44,7 +44,7 @@ def find_spread(places: Mapping[NodeId, str | None], up: Collection[NodeId], quo
 
 
 def best_informed(placements: Iterable[Placement]) -> Placement:
-    """Of several nodes' views, the one that hears most voters. Nodes of earlier releases have an empty view."""
+    """Of several nodes' views, the one that hears most voters."""
 
     def heard(placement: Placement) -> int:
         return sum(len(voters) for spread in placement.values() for voters in spread["voters"].values())

@@ -127,9 +127,3 @@ def test_a_weekly_saves_age_outlasts_the_daily_saves_until_it_is_given_up(tmp_pa
         counts.append(len(indexes(tmp_path)))
     assert counts == [*range(1, 31), *[31] * 64, *[3] * 6]
     assert len([*tmp_path.glob(".kvorum-*")]) == 1
-
-
-def test_an_archivers_age_is_also_left_where_saves_of_0_4_0_look(tmp_path):
-    """They know no other note."""
-    declare(tmp_path, Retention(5, timedelta(days=7)))
-    assert [each.name for each in (tmp_path / "kvorum-archive" / CLUSTER).iterdir()] == ["keep-for-604800s"]

@@ -113,7 +113,8 @@ def test_log_names_all_that_ends_a_former_policy(operator, trouble, is_of_0_5_0)
         world.now_ms += 600_000
         operator.does("write save settle")
     if is_of_0_5_0:
-        world.objects |= {name: b"" for name in world.objects if "keep-for-" in name}
+        piece = next(name for name in world.objects if "kvorum-archive/" in name)
+        world.objects[f"{piece.rsplit('/', 2)[0]}/keep-for-604800s"] = b""
     world.trouble, operator.archivers_rule = trouble, Retention(age=timedelta(seconds=400))
     with capture_logs() as logs:
         operator.does("start settle")

@@ -52,17 +52,13 @@ class SlowHash:
 
 @pytest.fixture
 async def node(monkeypatch):
-    node, note, look = SlowHash(), hash_request.HashRequest._note, hash_request.HashRequest._look_for_life
+    node, note = SlowHash(), hash_request.HashRequest._note
 
-    def slowly(step):
-        def timed(*arguments):
-            node.now += 10
-            step(*arguments)
+    def note_slowly(*arguments):
+        node.now += 10
+        note(*arguments)
 
-        return timed
-
-    monkeypatch.setattr(hash_request.HashRequest, "_note", slowly(note))
-    monkeypatch.setattr(hash_request.HashRequest, "_look_for_life", slowly(look))
+    monkeypatch.setattr(hash_request.HashRequest, "_note", note_slowly)
     monkeypatch.setattr(hash_request, "monotonic", lambda: node.now)
     monkeypatch.setattr(hash_request, "LOOK_S", 0.005)
     monkeypatch.setattr(long_answers, "LOOK_S", 0.005)
@@ -72,10 +68,8 @@ async def node(monkeypatch):
     await node.server.stop()
 
 
-@pytest.mark.parametrize("looks_per_line", [1, 10**9], ids=["reporting", "silent-like-0.10.0"])
-async def test_verify_outlasts_its_limit_while_the_node_advances(node, monkeypatch, looks_per_line) -> None:
-    """A node that sends no reports counts as advancing while its status page answers."""
-    monkeypatch.setattr(long_answers, "LOOKS_PER_LINE", looks_per_line)
+async def test_verify_outlasts_its_limit_while_the_node_advances(node) -> None:
+    """The limit counts from the node's latest progress."""
     verifying = node.verify()
     while node.now < 3 * hash_request.STALL_S and not verifying.done():
         await asyncio.wait([verifying], timeout=0.005)

@@ -1,7 +1,5 @@
 """When a scan outvotes a replica, and when that verdict ends."""
 
-import json
-
 import pytest
 
 from kvorum.integrity.scan_note import decode_file, encode_file
@@ -90,9 +88,3 @@ def test_old_note_brings_no_verdict_back():
     """It comes from a node that was down."""
     before = scanned(NEVER, "aab")
     assert outvoted(settled(scanned(before, "ccc").merged(before), members(1, 1, 1))) == []
-
-
-def test_file_keeps_the_fields_that_earlier_releases_read():
-    """A rollback keeps the difference."""
-    _, _, text = encode_file(scanned(NEVER, "aab")).partition(b" ")
-    assert [len(json.loads(text)[name]) for name in ("differences", "unequal")] == [2, 3]
