@@ -12,7 +12,6 @@ import random
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
@@ -73,8 +72,8 @@ class Holders:
                 await self._hold(chance, b"leased-%d-%d" % (number, count))
 
     def _node(self, chance: random.Random) -> NodeId | None:
-        """A random node that supports leases."""
-        able = [each.node_id for each in self.world.alive if each.executor.cluster_version >= EXTENDED_OPERATIONS]
+        """A random node."""
+        able = [each.node_id for each in self.world.alive]
         return chance.choice(able) if able else None
 
     async def _write(self, chance: random.Random, what: str, operation: object) -> Index:

@@ -126,7 +126,7 @@ class Scenario:
             retain_entries=chance.choice((5, 20, 100, 10_000)),
             flush_entries=chance.choice((10, 30, 100, 50_000)),
             algorithm=algorithm,
-            earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed, kinds),
+            earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed),
             rebuild_damaged=rebuilds.AUTOMATIC in kinds,
             scan_interval_s=scans.INTERVAL_S * (scans.SCANS in kinds),
         )
@@ -245,10 +245,8 @@ def _with_rebuilds(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     return tuple(sorted((*kinds, *added)))
 
 
-def _earlier(seed: int, kinds: tuple[str, ...]) -> frozenset[int]:
+def _earlier(seed: int) -> frozenset[int]:
     """Nodes that start with the earlier release: some or all of them, in half of the histories."""
-    if not {*rebuilds.KINDS, *scans.KINDS}.isdisjoint(kinds):
-        return frozenset()  # that release can neither rebuild nor scan
     chance = random.Random(f"releases {seed}")
     return frozenset(chance.sample(range(3), chance.choice((0, 0, 0, 1, 2, 3))))
 

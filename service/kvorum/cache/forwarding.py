@@ -55,7 +55,6 @@ class Forwarder:
     def __init__(self, consensus: Consensus, call_soon: Callable[[Callable[[], None]], object]) -> None:
         self._call_soon = call_soon
         self._standing = consensus.standing
-        self._greetings = consensus.contacts.greetings
         self._send = consensus.manager.send
         self._clock = consensus.clock
         self._numbers = count(consensus.nonce >> 1)
@@ -87,10 +86,6 @@ class Forwarder:
         leader, now = self._standing.leader, self._clock()
         if now >= queued.deadline:
             return Refusal(ErrorCode.OVERLOADED, "too many requests for the cache wait on this node; ask the leader")
-        greeting = None if leader is None else self._greetings.get(leader)
-        if greeting is not None and not greeting.has_cache:
-            text = f"the leader runs kvorum {greeting.version}, which has no memory cache: upgrade all nodes to 0.8.0"
-            return Refusal(ErrorCode.UNSUPPORTED, text)
         number = next(self._numbers)
         self._note_size(sum(map(len, queued.request.values)))
         if leader is None or not self._send(leader, CACHE, frames.encode_request(number, queued.request)):

@@ -219,7 +219,7 @@ class Birth:
         found = {}
         for peer, (greeting, report) in contacts.linked().items():
             found[peer] = greeting.incarnation
-            # An earlier release reports no data until it has voted, although its cluster may have been formed already.
+            # Either of report and greeting may be the newer one.
             answers[peer] = greeting.cluster_id if report.has_data or not greeting.holds_nothing else None
         young = any(any(greeting.cluster_id) for greeting in contacts.greetings.values())
         patient = consensus.status.uptime_s < (ALONE_PATIENCE_S if self.listed.alone else PATIENCE_S)

@@ -108,12 +108,6 @@ class Cluster:
             return Outcome(ok=False, text=text)
         return await self.membership.change(change, timeout_s)
 
-    @property
-    def leader_is_of_earlier_release(self) -> bool:
-        """Such a leader ignores the note in a node's reports that it leaves; the removal must be requested."""
-        greeting = self._consensus.contacts.greetings.get(self._standing.leader or 0)
-        return self._standing.leader is not None and greeting is not None and greeting.position is None
-
     def status(self) -> dict[str, Any]:
         """For the status page: why this node is in no cluster, if so."""
         consensus, refusals = self._consensus, {str(peer): reason for peer, reason in self.peers.refusals.items()}

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.base import frames
 from kvorum.consensus.promises import Promises
-from kvorum.consensus.upkeep.versions import release_flaw
+from kvorum.consensus.upkeep.versions import age_flaw, release_flaw
 from kvorum.core.cluster import Configuration
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.errors import RemoteError
@@ -75,8 +75,8 @@ class Peers:
         """Configurations that became committed while this process ran."""
         self._processes: dict[NodeId, int] = {}
         """The process that last connected as each peer."""
-        self._clusters: dict[NodeId, bytes | None] = {}
-        """The cluster whose log each peer keeps, as it said last; None for an earlier release, which says it late."""
+        self._clusters: dict[NodeId, bytes] = {}
+        """The cluster whose log each peer keeps, as it said last."""
         self.promises = Promises(consensus, logger)
         self.trusted: dict[NodeId, int | None] = {}
         """The process of each peer that has shown that it holds what its data directory has promised."""
@@ -111,13 +111,14 @@ class Peers:
             applies=NEWEST,
             allows=consensus.settings.cluster_version_max,
             algorithm=consensus.settings.algorithm,
-            has_cache=frames.CACHE in self.handlers,
         )
 
     def admit(self, greeting: Greeting, *, stream: bool = False) -> str | None:
         """Refuse nodes of another cluster, with another list of nodes, or with the id of a member that is up."""
         standing = self._standing
         peer, theirs = greeting.node_id, greeting.cluster_id
+        if (flaw := age_flaw(greeting)) is not None:
+            return flaw
         if any(theirs) and theirs != standing.cluster_id and not greeting.holds_nothing:
             self._called_from(theirs)
         if peer == standing.node_id:
@@ -146,7 +147,7 @@ class Peers:
             if (conflict := self._seat_conflict(greeting)) is not None:
                 return conflict
             self._processes[peer] = greeting.process
-            self._clusters[peer] = theirs if greeting.position is not None or any(theirs) else None
+            self._clusters[peer] = theirs
         return None
 
     def _called_from(self, cluster_id: bytes) -> None:
@@ -192,8 +193,6 @@ class Peers:
         consensus.contacts.greetings[peer] = greeting
         consensus.contacts.gone.discard(peer)
         consensus.health.link_up(peer)
-        if greeting.position is None:
-            self.promises.suspects.excuse(peer, greeting.incarnation)
         self._tell(peer)
         self._birth.consider()
         consensus.manager.link_changed(peer, up=True)
@@ -215,8 +214,8 @@ class Peers:
         if not standing.is_participating and kind not in _VITALS:
             return
         try:
-            own, cluster = self._OWN.get(kind), self._clusters.get(peer)
-            if cluster is None or cluster == standing.cluster_id:
+            own = self._OWN.get(kind)
+            if self._clusters.get(peer) == standing.cluster_id:
                 self._take(peer, incarnation, kind, payload)
             if own is not None:
                 own(self, peer, incarnation, payload)
@@ -396,8 +395,7 @@ class Peers:
             members = frames.Members(standing.cluster_id, index, configuration)
             consensus.manager.send(peer, frames.MEMBERS, frames.encode_members(members))
         greeting = consensus.contacts.greetings[peer]
-        if greeting.position is not None:
-            consensus.manager.send(peer, frames.POSITION, self.promises.told(peer, greeting.incarnation))
+        consensus.manager.send(peer, frames.POSITION, self.promises.told(peer, greeting.incarnation))
         seat = standing.members.member(peer) if machine is not None else None
         report = frames.Report(
             has_data=not standing.holds_nothing,

@@ -76,10 +76,6 @@ class Suspects:
             self._logger.error(text, peer=peer, promised=noted, holds=held)
         self._update()
 
-    def excuse(self, peer: NodeId, incarnation: Incarnation) -> None:
-        """A peer runs release 0.1.0, which never says where its log ends."""
-        self.showed(peer, incarnation, self._noted.get((peer, incarnation), Position()))
-
     def reported(self, peer: NodeId, term: Term) -> None:
         """A peer names its current term, right after the end of its log."""
         if peer not in self.on_older_copies:

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum.core.cluster_version import BASE
+from kvorum.core.cluster_version import NEWEST
 from kvorum.core.life import BIRTH_TERM, first_index_of
 
 if TYPE_CHECKING:
@@ -308,24 +308,20 @@ class Greeting:
     incarnation: Incarnation
     client_endpoint: str
     version: str
-    position: tuple[Term, Index] | None = None
-    """Its term and the last entry of its log; None from releases that form clusters by another rule."""
+    position: tuple[Term, Index] = (0, 0)
+    """Its term and the last entry of its log."""
     process: int = 0
     """Random number of this process: two that run on copies of one data directory differ in it."""
-    applies: int = BASE
+    applies: int = NEWEST
     """Highest cluster version that it can apply (`core.cluster_version`)."""
-    allows: int = BASE
+    allows: int = NEWEST
     """Highest one to which its operator lets the cluster rise."""
     algorithm: str = DEFAULT
     """The consensus algorithm with which it runs."""
-    has_cache: bool = False
-    """Whether it takes the frames of the memory cache."""
 
     @property
     def holds_nothing(self) -> bool:
         """It belongs to no cluster, or has never voted or followed anybody in its own (cluster/DESIGN.md#bootstrap)."""
-        if self.position is None:
-            return not any(self.cluster_id)
         return self.position[0] <= BIRTH_TERM and self.position[1] in (0, first_index_of(self.cluster_id))
 
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import structlog
 
 from kvorum.cluster.birth import Listed
-from kvorum.cluster.changes import MEMBERS_MAX, Action, Change
+from kvorum.cluster.changes import MEMBERS_MAX, Change
 from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.cluster import Configuration
@@ -451,8 +451,6 @@ class Scaler:
             self._leave(left=False)
         elif step in (Step.LEAVE, Step.HAND_OVER) and node_id is not None:
             await cluster.membership.handover.hand_over(node_id)
-        elif step == Step.LEAVE and cluster.leader_is_of_earlier_release:
-            await cluster.change(Change(Action.REMOVE, self._pod.ordinal), CHANGE_S)
         elif node_id is not None:
             await self._add_or_remove(step, node_id, decision.reason)
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import struct
 import zlib
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.checksum import crc32
@@ -32,12 +31,11 @@ HANDSHAKE_HEADER: Final = struct.Struct(">8sBBHI")
 HANDSHAKE_HEADER_BYTES: Final = HANDSHAKE_HEADER.size
 HANDSHAKE_BODY_BYTES_MAX: Final = 4096
 """A greeting has about 100 bytes; anything much longer is not a greeting."""
-_HAS_CACHE: Final = 1
-"""A bit of the byte of features, which follows a greeting's algorithm. Without that byte, a node has no feature."""
+_FEATURES: Final = b"\x01"
+"""Ends a greeting. Without it, 0.12.0 forwards no request for the memory cache."""
 
 _GREETING: Final = struct.Struct(">16s16sIQHH")
-_POSITION: Final = struct.Struct(">QQQ")
-_VERSIONS: Final = struct.Struct(">II")
+_STANDING: Final = struct.Struct(">QQQIIB")
 _STAMP: Final = struct.Struct(">d")
 
 
@@ -160,13 +158,9 @@ def encode_greeting(greeting: Greeting) -> bytes:
         len(endpoint),
         len(version),
     )
-    if greeting.position is None:
-        return head + endpoint + version
-    position = _POSITION.pack(*greeting.position, greeting.process)
     algorithm = greeting.algorithm.encode()
-    versions = _VERSIONS.pack(greeting.applies, greeting.allows)
-    features = bytes([_HAS_CACHE]) if greeting.has_cache else b""
-    return head + endpoint + version + position + versions + bytes([len(algorithm)]) + algorithm + features
+    standing = _STANDING.pack(*greeting.position, greeting.process, greeting.applies, greeting.allows, len(algorithm))
+    return head + endpoint + version + standing + algorithm + _FEATURES
 
 
 def decode_greeting(body: bytes) -> Greeting:
@@ -183,23 +177,13 @@ def decode_greeting(body: bytes) -> Greeting:
         if end > len(body):
             msg = f"greeting of {len(body)} bytes where {end} are announced"
             raise RemoteError(msg)
-        endpoint = body[_GREETING.size : middle].decode()
-        known = Greeting(cluster_id, birth_id, node_id, incarnation, endpoint, body[middle:end].decode())
-        if len(body) < end + _POSITION.size:
-            return known
-        term, last, process = _POSITION.unpack_from(body, end)
-        known = replace(known, position=(term, last), process=process)
-        end += _POSITION.size
-        if len(body) < end + _VERSIONS.size:
-            return known
-        applies, allows = _VERSIONS.unpack_from(body, end)
-        known = replace(known, applies=applies, allows=allows)
-        end += _VERSIONS.size
-        if len(body) == end:
-            return known
-        start, end = end + 1, end + 1 + body[end]
-        features = body[end] if len(body) > end else 0
-        return replace(known, algorithm=body[start:end].decode(), has_cache=bool(features & _HAS_CACHE))
+        endpoint, version = body[_GREETING.size : middle].decode(), body[middle:end].decode()
+        # The first releases end sooner. Their missing fields count as zero, so that they are refused for their release.
+        rest = body[end:].ljust(_STANDING.size, b"\0")
+        term, last, process, applies, allows, algorithm_bytes = _STANDING.unpack_from(rest)
+        algorithm = rest[_STANDING.size : _STANDING.size + algorithm_bytes].decode()
+        head = cluster_id, birth_id, node_id, incarnation, endpoint, version
+        return Greeting(*head, (term, last), process, applies, allows, algorithm)
     except (struct.error, UnicodeDecodeError) as error:
         msg = f"greeting cannot be read: {error}"
         raise RemoteError(msg) from None

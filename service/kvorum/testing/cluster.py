@@ -53,7 +53,7 @@ class NodeProcess(Process):
         return [*self.program, "serve", *self.arguments]
 
     def _defaults(self) -> dict[str, str]:
-        return {"KVORUM_DEPLOYMENT__LISTEN": "localhost"}  # not the flag, with which earlier releases would not start
+        return {"KVORUM_DEPLOYMENT__LISTEN": "localhost"}
 
     def http(self, path: str, timeout_s: float = 30.0) -> tuple[int, str]:
         """Status and body of one page of the HTTP port. Raises OSError if the node does not answer."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from kvorum import __version__
-from kvorum.core.cluster_version import BASE, NEWEST
+from kvorum.core.cluster_version import FLOOR, NEWEST
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,10 +25,9 @@ def is_settled(pages: Sequence[dict[str, Any]]) -> bool:
 
 
 def _version_will_rise(leader: dict[str, Any]) -> bool:
-    if "cluster_version" not in leader or "cluster_version_held_back_by" in leader:
-        return False
-    # How far another release goes is not known here, but it gets there in one step.
-    return bool(leader["cluster_version"] < (NEWEST if leader["version"] == __version__ else BASE + 1))
+    # How far another release goes above the floor is not known here.
+    may_reach_newest = leader["version"] == __version__ and "cluster_version_held_back_by" not in leader
+    return bool(leader["cluster_version"] < (NEWEST if may_reach_newest else FLOOR))
 
 
 def _has_joined(page: dict[str, Any], seat: dict[str, Any], leader: dict[str, Any]) -> bool:
@@ -36,7 +35,7 @@ def _has_joined(page: dict[str, Any], seat: dict[str, Any], leader: dict[str, An
         seat["health"] == "healthy"
         and page["membership"] == "voter"
         and _voters(page) == _voters(leader)
-        and page.get("cluster_version", BASE) == leader.get("cluster_version", BASE)
+        and page["cluster_version"] == leader["cluster_version"]
     )
 
 

@@ -163,7 +163,7 @@ BUGS: Final = (
             ),
             edit(
                 "cluster.peers:Peers.frame_received",
-                ("if cluster is None or cluster == standing.cluster_id:", "if True:"),
+                ("if self._clusters.get(peer) == standing.cluster_id:", "if True:"),
             ),
         ),
         tests=("sim/test_member_changes.py::test_node_of_another_cluster_is_neither_let_in_nor_heard",),

@@ -15,12 +15,24 @@ BUGS: Final = (
             edit(
                 "consensus.upkeep.versions:Versions.rise",
                 (
-                    "version = min(self._bound(member)[0] for member in machine.configuration.members)",
-                    "version = NEWEST",
+                    "min(self._bound(member)[0] for member in machine.configuration.members)",
+                    "NEWEST",
                 ),
             ),
         ),
         kinds=("crash",),
+    ),
+    Bug(
+        "write is sent before the rise",
+        70,
+        "A write enters the log of a new cluster or of old data, whose rules don't know its operations.",
+        (
+            edit(
+                "consensus.requests.proposals:Proposals._may_send_in",
+                ("self._standing.cluster_version < FLOOR", "False"),
+            ),
+        ),
+        tests=("unit/consensus/test_proposals.py",),
     ),
     Bug(
         "new rule from the next group on",

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.consensus.base import frames
-from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import (
     FRAME_HEADER_BYTES,
@@ -110,9 +109,8 @@ async def greeting_of(member: Node) -> Greeting:
         99,
         1,
         "elsewhere:9090",
-        "forged",
+        theirs["version"],
         (theirs["term"], theirs["commit_index"]),
-        applies=NEWEST,
     )
     kind, body = await greet(member, greeting)
     assert kind == HandshakeKind.ACCEPTED, body

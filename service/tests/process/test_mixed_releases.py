@@ -7,7 +7,7 @@ import os
 import shutil
 from typing import TYPE_CHECKING
 
-from kvorum.core.cluster_version import NEWEST
+from kvorum.core.cluster_version import FLOOR, NEWEST
 from tests.support.harness import kvorum, says
 from tests.support.waiting import eventually
 
@@ -17,19 +17,21 @@ if TYPE_CHECKING:
 
     from tests.support.harness import Cluster, Node
 
-EARLIER = """
+GREETING = """
+from dataclasses import replace
 from kvorum.peers import frames
 
 encode = frames.encode_greeting
-frames.encode_greeting = lambda greeting: encode(greeting)[:-8]
+frames.encode_greeting = lambda greeting: encode(replace(greeting, **{fields!r}))
 """
-"""Makes a node greet as the releases did that know no cluster version: their greeting ends eight bytes earlier."""
 
 
-def of_earlier_release(tmp_path: Path) -> dict[str, str]:
-    """Environment of such a node."""
-    (tmp_path / "sitecustomize.py").write_text(EARLIER)
-    return {"PYTHONPATH": os.pathsep.join([str(tmp_path), os.environ.get("PYTHONPATH", "")])}
+def greeting_with(tmp_path: Path, **fields: object) -> dict[str, str]:
+    """Environment of a node that greets as another release does."""
+    folder = tmp_path / "-".join(fields)
+    folder.mkdir(exist_ok=True)
+    (folder / "sitecustomize.py").write_text(GREETING.format(fields=fields))
+    return {"PYTHONPATH": os.pathsep.join([str(folder), os.environ.get("PYTHONPATH", "")])}
 
 
 async def _at_version(nodes: list[Node], version: int) -> None:
@@ -46,11 +48,11 @@ async def test_version_waits_for_the_last_member_and_refuses_earlier_releases_af
     """Who holds it back is named; after its upgrade the version rises by itself, and an earlier release stays out."""
     cluster = make_cluster(patient=False)
     last = cluster.nodes[2]
-    last.environment = of_earlier_release(tmp_path)
+    last.environment = greeting_with(tmp_path, applies=FLOOR, allows=FLOOR)
     await cluster.serve()
-    await _at_version(cluster.nodes[:2], 1)
+    await _at_version(cluster.nodes[:2], FLOOR)
     shown = await asyncio.to_thread(kvorum, "status", "--endpoints", ",".join(node.endpoint for node in cluster.nodes))
-    assert "cluster version 1\nit is held back by node 2: it runs release" in shown.stdout
+    assert f"cluster version {FLOOR}\nit is held back by node 2: it runs release" in shown.stdout
 
     last.stop()
     last.environment = {}
@@ -60,20 +62,26 @@ async def test_version_waits_for_the_last_member_and_refuses_earlier_releases_af
 
     last.kill()
     shutil.rmtree(cluster.data_directory(2))
-    last.environment = of_earlier_release(tmp_path)
+    last.environment = greeting_with(tmp_path, applies=FLOOR, allows=FLOOR)
     last.start()
     await says(last, f"this cluster has risen to version {NEWEST}, and release")
+
+    last.kill()
+    last.environment = greeting_with(tmp_path, version="0.11.0")
+    last.start()
+    await says(last, "node 2 runs release 0.11.0, and")
+    await says(cluster.nodes[0], "upgrade all nodes one release at a time, or stop all nodes")
 
 
 async def test_operator_holds_the_version_back_on_one_node(make_cluster: Callable[..., Cluster]) -> None:
     """So the way back stays open; without the setting it rises at the next start."""
     cluster = make_cluster(1)
     (node,) = cluster.nodes
-    node.environment = {"KVORUM_CLUSTER__VERSION_MAX": "1", "KVORUM_HTTP__ENABLED": "true"}
+    node.environment = {"KVORUM_CLUSTER__VERSION_MAX": str(FLOOR), "KVORUM_HTTP__ENABLED": "true"}
     node.start()
     await cluster.ready()
     page = await asyncio.to_thread(node.page)
-    assert (page["cluster_version"], page["cluster_version_held_back_by"]) == (1, {"0": "its cluster.version_max"})
+    assert (page["cluster_version"], page["cluster_version_held_back_by"]) == (FLOOR, {"0": "its cluster.version_max"})
     node.stop()
     del node.environment["KVORUM_CLUSTER__VERSION_MAX"]
     node.start()

@@ -12,6 +12,7 @@ import pytest
 
 from kvorum.core.operations import Consistency
 from kvorum_sim.linearizability import Outcome
+from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.scenario import examine
 from kvorum_sim.world import REQUEST_TIMEOUT_S, World
 
@@ -57,7 +58,7 @@ def test_call_to_a_paused_process_has_its_time_from_when_it_is_taken() -> None:
 
     async def story() -> float:
         world.start_all()
-        await world.until(lambda: world.leader() is not None, within_s=3, what="a leader")
+        await world.until(lambda: is_upgraded(world), within_s=5, what="a cluster that takes writes")
         leader = world.leader()
         assert leader is not None
         others = [node_id for node_id in world.node_ids if node_id != leader.node_id]

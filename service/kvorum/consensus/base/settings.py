@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from kvorum import __version__
 from kvorum.consensus.base.applier import FLUSH_BYTES
 from kvorum.core.algorithms import DEFAULT, AlgorithmSettings
 from kvorum.core.cluster_version import NEWEST
@@ -77,7 +78,7 @@ class ConsensusSettings:
     """A longer log is cut up to the durable applied index, whoever lags."""
     flush_entries: int = 50_000
     """Entries applied beyond the durable index after which the store is flushed."""
-    version: str = "0"
+    version: str = __version__
     """Name of this release."""
     cluster_version_max: int = NEWEST
     """Up to which the cluster may rise, as far as this node is asked."""

@@ -11,7 +11,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.consensus.base import frames
-from kvorum.core.cluster_version import DOWNTIME
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -102,13 +101,13 @@ class WallClocks:
     # --- asking ---
 
     def tick(self) -> None:
-        """Ask the peers that are due; earlier releases would not understand the question."""
+        """Ask the peers that are due."""
         now, greetings = self._now_ms(), self._contacts.greetings
         self._answers = {peer: each for peer, each in self._answers.items() if now - each.heard_ms < KEPT_S * 1000}
         self._asked_ms = {peer: at for peer, at in self._asked_ms.items() if peer in greetings}
-        for peer, greeting in greetings.items():
+        for peer in greetings:
             pause_ms = 1000 * (ASK_S if peer in self._answers else ASK_SOON_S)
-            if greeting.applies >= DOWNTIME and now - self._asked_ms.get(peer, now - pause_ms) >= pause_ms:
+            if now - self._asked_ms.get(peer, now - pause_ms) >= pause_ms:
                 self._asked_ms[peer] = now
                 self.send(peer, frames.CLOCK, frames.encode_clock(self._first_number + now - self._started_ms, 0))
 

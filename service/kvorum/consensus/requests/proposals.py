@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.base import frames
 from kvorum.consensus.requests.grouping import GROUP_FROM, Grouping
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, operation_flaw, passes_quota
 from kvorum.core.entries import HEADER_BYTES
 from kvorum.core.errors import ErrorCode, Refusal
@@ -272,6 +273,8 @@ class Proposals:
 
     def _may_send_in(self, term: Term) -> bool:
         """Rule 2 of the module text for a term that is new here; also opens its stream of forwards."""
+        if self._standing.cluster_version < FLOOR:
+            return False  # a new cluster, or old data: the rules before the rise don't know every operation
         if any(proposal.term < term for proposal in self._outstanding.values()):
             return False
         self._sent_term = term

@@ -3,14 +3,16 @@ Raises the cluster version (`core.cluster_version`) once every member can apply 
 
 Each node says in the handshake which version it can apply, and up to which its operator lets the cluster rise. The
 leader appends the entry; an open seat has nobody who would have to apply it. After the rise an earlier release is not
-let in any more (`cluster.peers.Peers.admit`).
+let in any more (`cluster.peers.Peers.admit`). Nobody holds the version below `FLOOR`.
 """
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING
 
-from kvorum.core.cluster_version import NEWEST, encode_version
+from kvorum import __version__
+from kvorum.core.cluster_version import FLOOR, NEWEST, encode_version
 from kvorum.core.entries import EntryKind
 
 if TYPE_CHECKING:
@@ -23,6 +25,23 @@ if TYPE_CHECKING:
     from kvorum.core.cluster import Member
     from kvorum.core.ids import Index, NodeId, Term
     from kvorum.core.ports import Greeting
+
+
+def _series(release: str) -> tuple[int, ...]:
+    """The major and the minor number."""
+    return tuple(map(int, re.findall(r"\d{1,9}", release)[:2]))
+
+
+def age_flaw(greeting: Greeting) -> str | None:
+    """Why a node is too old: only the previous release, the next lower minor number, runs beside this one."""
+    major, minor = _series(__version__)
+    if _series(greeting.version) < (major, minor - 1):
+        return (
+            f"node {greeting.node_id} runs release {greeting.version}, and {__version__} runs only beside "
+            f"{major}.{minor - 1} or later: upgrade all nodes one release at a time, or stop all nodes and start them "
+            f"with {__version__} (docs/operations/upgrade.md#skip-a-release)"
+        )
+    return None
 
 
 def release_flaw(greeting: Greeting, risen: int) -> str | None:
@@ -64,7 +83,7 @@ class Versions:
             return True
         if standing.cluster_version >= NEWEST:
             return False
-        version = min(self._bound(member)[0] for member in machine.configuration.members)
+        version = max(FLOOR, min(self._bound(member)[0] for member in machine.configuration.members))
         if version <= standing.cluster_version:
             return False
         self._proposed = machine.term, machine.last_index + 1

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import math
 import pickle
-from dataclasses import replace
 from random import Random
 
 import pytest
@@ -93,18 +92,6 @@ def test_deposed_leader_frees_its_entries():
         await world.until(lambda: leader.cache.leader.caches.size == 0, within_s=10, what="freed entries")
 
         assert await cache.get_many([("0",)]) == [None]
-
-    on_nodes(story)
-
-
-def test_leader_of_an_earlier_release_gives_an_error_that_names_the_upgrade():
-    """The follower knows it from the greeting, and sends no frame."""
-
-    async def story(world, follower, cache):
-        greetings, leader = follower.consensus.contacts.greetings, world.leader().node_id
-        greetings[leader] = replace(greetings[leader], has_cache=False, version="0.7.0")
-        with pytest.raises(KvorumError, match=r"runs kvorum 0\.7\.0.*upgrade all nodes"):
-            await cache.set_many({("k",): b"v"}, FOREVER)
 
     on_nodes(story)
 

@@ -8,14 +8,14 @@ from types import SimpleNamespace
 import pytest
 import structlog
 
-from kvorum.consensus.upkeep.versions import Versions
+from kvorum.consensus.upkeep.versions import Versions, age_flaw
 from kvorum.core.cluster import Configuration, Member
-from kvorum.core.cluster_version import BASE, NEWEST, decode_version
+from kvorum.core.cluster_version import BASE, FLOOR, NEWEST, decode_version
 from kvorum.core.entries import EntryKind
 from kvorum.core.ports import Greeting
 
-NEW = Greeting(b"c" * 16, b"b" * 16, 1, 101, "node-1:9090", "0.2.0", applies=NEWEST, allows=NEWEST)
-OLD = replace(NEW, version="0.1.0", applies=BASE, allows=BASE)
+NEW = Greeting(b"c" * 16, b"b" * 16, 1, 101, "node-1:9090", "0.13.0")
+OLD = replace(NEW, version="0.12.0", applies=FLOOR, allows=FLOOR)
 LATER = replace(NEW, applies=NEWEST + 1, allows=NEWEST + 1)
 
 
@@ -59,18 +59,20 @@ def test_version_rises_once_and_nothing_else_changes_meanwhile():
 @pytest.mark.parametrize(
     ("leader", "holder", "why"),
     [
-        (Leader(OLD), 1, "it runs release 0.1.0, which knows up to 1"),
-        (Leader(learner=OLD), 2, "it runs release 0.1.0, which knows up to 1"),
-        (Leader(learner=OLD, incarnation=0), 2, "it runs release 0.1.0, which knows up to 1"),
+        (Leader(OLD), 1, f"it runs release 0.12.0, which knows up to {FLOOR}"),
+        (Leader(learner=OLD), 2, f"it runs release 0.12.0, which knows up to {FLOOR}"),
+        (Leader(learner=OLD, incarnation=0), 2, f"it runs release 0.12.0, which knows up to {FLOOR}"),
         (Leader(None), 1, "it does not answer, so nobody knows which release it runs"),
-        (Leader(replace(NEW, allows=BASE)), 1, "its cluster.version_max"),
-        (Leader(own_max=BASE), 0, "its cluster.version_max"),
+        (Leader(replace(NEW, allows=FLOOR)), 1, "its cluster.version_max"),
+        (Leader(own_max=FLOOR), 0, "its cluster.version_max"),
     ],
 )
 def test_one_member_holds_the_version_back_and_is_named(leader, holder, why):
-    """Voter or learner, of an earlier release, silent, or told to by its operator."""
+    """Voter or learner, older, silent, or told to by its operator. None holds it below the floor."""
+    assert leader.versions.rise()
+    leader.applied_index, leader.cluster_version = 11, FLOOR
     assert not leader.versions.rise()
-    assert leader.proposed == []
+    assert leader.proposed == [FLOOR]
     assert leader.versions.held_back_by() == {holder: why}
 
 
@@ -80,3 +82,22 @@ def test_open_seats_and_later_releases_hold_nothing_back(leader):
     assert leader.versions.held_back_by() == {}
     assert leader.versions.rise()
     assert leader.proposed == [NEWEST]
+
+
+@pytest.mark.parametrize(
+    ("own", "theirs", "is_refused"),
+    [
+        ("0.13.0", "0.12.0", False),
+        ("0.13.2", "0.12.1", False),
+        ("0.13.0", "0.14.0", False),
+        ("0.13.0", "1.0.0", False),
+        ("0.13.0", "0.11.9", True),
+        ("0.13.0", "0.2.0", True),
+        ("0.13.0", "", True),
+        ("0.14.0.dev1", "0.12.0", True),
+    ],
+)
+def test_peer_before_the_previous_release_is_too_old(own, theirs, is_refused, monkeypatch):
+    """The rule follows the release's own number, and compares numbers, not text."""
+    monkeypatch.setattr("kvorum.consensus.upkeep.versions.__version__", own)
+    assert (age_flaw(replace(NEW, version=theirs)) is not None) == is_refused

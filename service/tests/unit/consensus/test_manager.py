@@ -10,6 +10,7 @@ import pytest
 from kvorum.consensus.base import frames
 from kvorum.consensus.upkeep.snapshots import SAVES_MAX
 from kvorum.core.cluster import Configuration, Member
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.codec import TAG_BYTES, encode_operation, encode_set
 from kvorum.core.entries import Entry, EntryKind, HardState
 from kvorum.core.errors import RemoteError
@@ -197,7 +198,7 @@ def test_space_that_returns_while_a_sync_hangs_loses_no_forwarded_write():
     log.kept = []
     subject = build(loop, log)
     start(subject)
-    while not subject.standing.may_serve:
+    while subject.standing.cluster_version < FLOOR:
         loop.turn()
     log.hangs = True
     for _ in range(subject.settings.outstanding_max):
@@ -269,7 +270,7 @@ def test_log_that_waits_for_space_does_not_hang():
     log.kept = []
     subject = build(loop, log)
     start(subject)
-    while not subject.standing.may_serve:
+    while subject.standing.cluster_version < FLOOR:
         loop.turn()
     log.hangs = True
     subject.proposals.propose(encode_set(b"", b"own", b"v"), Waiter(), loop.now, loop.now + 60)

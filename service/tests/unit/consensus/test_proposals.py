@@ -12,6 +12,7 @@ from kvorum.consensus.base import frames
 from kvorum.consensus.requests.grouping import GROUP_FROM
 from kvorum.consensus.requests.proposals import Proposals
 from kvorum.core.cluster import Member
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.codec import RESERVE_AT, TAG_BYTES, encode_delete, encode_operation, encode_set, identified
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
@@ -51,6 +52,7 @@ class FakeHost:
     """Everything that proposals are handed, which does nothing but remember."""
 
     takes_writes = True
+    cluster_version = FLOOR
     stalled = False
     clock_due = math.inf
     hides_keys = False
@@ -171,6 +173,20 @@ def test_propose_on_leader_appends_in_order_and_answers_on_apply():
     apply(subject, host.appended, term=1, first=5)
 
     assert [[(5, APPLIED)], [(6, APPLIED)], [(7, APPLIED)]] == [w.told for w in waiters]
+
+
+@pytest.mark.parametrize("leader", [0, 1])
+def test_write_waits_until_the_cluster_version_has_risen(leader):
+    """On a leader and on a follower. The rules of a new cluster, or of old data, don't know every operation."""
+    host, subject = build()
+    host.leader, host.cluster_version = leader, FLOOR - 1
+    subject.propose(b"write", Waiter("early"), host.now, host.now + DEADLINE_S)
+    subject.flush()
+    assert host.appended == host.sent == []
+
+    host.cluster_version = FLOOR
+    subject.flush()
+    assert len(host.appended) + len(host.forwards()) == 1
 
 
 def test_propose_of_an_entry_that_no_message_can_carry_is_refused_at_once():

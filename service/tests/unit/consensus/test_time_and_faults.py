@@ -147,18 +147,22 @@ def test_walk_through_deadlines_takes_a_small_share_of_the_time(monkeypatch):
 
 
 def test_restore_counts_nothing_for_keys_that_are_written_after_it(monkeypatch):
-    """At cluster version 5, from a snapshot in which all keys with a time to live had ended."""
+    """From a snapshot of cluster version 5 in which all keys with a time to live had ended."""
+    for module in ("upkeep.versions", "requests.proposals"):
+        monkeypatch.setattr(f"kvorum.consensus.{module}.FLOOR", 5)
     monkeypatch.setattr("kvorum.consensus.upkeep.versions.Versions._bound", lambda *_: (5, ""))
     node = Node()
     node.bind(b"old", ttl_ms=1000)
     node.run(3)
     _date_clock(node.state._engine, node.state.entry_time_ms - HOUR_MS)
     node.state.lifetimes = Lifetimes(node.state.view())
+    assert node.state.cluster_version == 5
+    monkeypatch.undo()
     node.down_for(0)
     node.bind(b"k", ttl_ms=60_000)
     node.run(1)
 
-    assert (node.state.cluster_version, node.read(b"k")) == (5, b"v")
+    assert node.read(b"k") == b"v"
 
 
 def test_log_that_was_cut_to_its_end_is_not_taken_for_a_restored_one():

@@ -11,7 +11,6 @@ from structlog.testing import capture_logs
 
 from kvorum.consensus.base import frames
 from kvorum.consensus.expiry.wall_clocks import KEPT_S, WallClocks
-from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.errors import RemoteError
 from kvorum.statemachine.rows.ages import MARKS_MAX, SPAN_MS, Ages
 
@@ -22,10 +21,10 @@ HOUR = 3_600_000
 class Host:
     """Node 0 of three."""
 
-    def __init__(self, ahead_ms=0, applies=DOWNTIME):
+    def __init__(self, ahead_ms=0):
         self.now, self.asked = 0.0, {}
         standing = SimpleNamespace(is_sole_voter=False, members=SimpleNamespace(voters=(0, 1, 2), quorum=2))
-        contacts = SimpleNamespace(greetings=dict.fromkeys((1, 2), SimpleNamespace(applies=applies)))
+        contacts = SimpleNamespace(greetings=dict.fromkeys((1, 2)))
         outside = SimpleNamespace(
             clock=lambda: self.now, wall_ms=lambda: self.true_ms + ahead_ms, logger=structlog.get_logger()
         )
@@ -79,9 +78,8 @@ def test_answers_to_another_process_and_old_ones_attest_nothing():
     assert not host.clocks.attested().by_quorum
 
 
-def test_earlier_releases_are_not_asked_and_flawed_frames_are_refused():
-    """They would count the question as a frame that no correct peer sends."""
-    assert Host(applies=DOWNTIME - 1).asked == {}
+def test_flawed_frames_are_refused():
+    """Empty, cut short, or with a time that no clock shows."""
     for flawed in (b"", frames.encode_clock(1, NOON)[0][:-1], frames.encode_clock(1, 2**60)[0]):
         with pytest.raises(RemoteError):
             frames.decode_clock(flawed)

@@ -109,10 +109,10 @@ class FakeConsensus:
     def rebuilding(self):
         return set()
 
-    def meet(self, peer, *, has_data, position=(1, 0)):
+    def meet(self, peer, *, has_data):
         """A link stands to a peer, and it has told about itself."""
         member = POD.member(peer)
-        self.contacts.greetings[peer] = Greeting(bytes(16), POD.birth_id, peer, 5, member.client_endpoint, "", position)
+        self.contacts.greetings[peer] = Greeting(bytes(16), POD.birth_id, peer, 5, member.client_endpoint, "", (1, 0))
         report = Report(
             has_data=has_data,
             role=Role.FOLLOWER,

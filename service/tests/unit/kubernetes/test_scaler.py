@@ -10,7 +10,6 @@ from pathlib import Path
 import pytest
 import structlog
 
-from kvorum.cluster.changes import Outcome
 from kvorum.config.settings import Settings
 from kvorum.core.errors import StartupError
 from kvorum.kubernetes import client
@@ -54,21 +53,6 @@ async def test_scaler_tells_a_restart_from_a_scale_down(make, server) -> None:
     assert await other.scaler.stopping() is True
     assert other.cluster.leaving
     assert other.cluster.changes == []
-
-
-async def test_scaler_asks_a_leader_of_an_earlier_release_for_its_removal(make, server) -> None:
-    """Such a leader does not read in a report that a node leaves; it goes on with the rollout as before."""
-    server.scale(2)
-    pod = make()
-    pod.cluster.grants = False
-    pod.consensus.meet(0, has_data=True, position=None)
-    stopping = asyncio.ensure_future(pod.scaler.stopping())
-    await eventually(lambda: len(pod.cluster.changes) > 1)
-    assert not stopping.done()
-    pod.cluster.grants = True
-
-    assert await stopping is True
-    assert set(pod.cluster.changes) == {("remove", 2)}
 
 
 async def test_scaler_takes_back_that_it_leaves_when_it_is_wanted_again(make, server) -> None:
@@ -251,20 +235,12 @@ async def test_scaler_waits_for_its_removal_until_its_time_is_up(make, server, m
 
 
 async def test_scaler_leaves_only_once_its_removal_is_confirmed(make, server) -> None:
-    """The word of one leader is not enough: a quorum may know nothing of it."""
+    """To ask for it is not enough: a quorum may know nothing of it."""
     server.scale(2)
     pod = make()
-    pod.consensus.meet(0, has_data=True, position=None)
     pod.cluster.grants = False
-    asked = []
-
-    async def change(change, _timeout_s):
-        asked.append(change)
-        return Outcome(ok=True, text="removed")
-
-    pod.cluster.change = change
     stopping = asyncio.ensure_future(pod.scaler.stopping())
-    await eventually(lambda: len(asked) > 3)
+    await eventually(lambda: pod.cluster.leaving)
     assert not stopping.done()
     pod.consensus.standing.removed = True
 

@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from kvorum.core.cluster_version import NEWEST
 from kvorum.core.errors import RemoteError
 from kvorum.core.ports import Greeting
 from kvorum.peers import frames
@@ -27,7 +28,7 @@ def test_handshake_of_a_known_greeting_has_the_documented_bytes() -> None:
     """A hello is magic, version, kind, length, CRC, then the greeting field by field."""
     body = (
         b"C" * 16 + b"B" * 16 + b"\x00\x00\x00\x02" + bytes.fromhex("1122334455667788") + b"\x00\x12\x00\x05"
-        b"node-2.kvorum:90900.1.0"
+        b"node-2.kvorum:90900.1.0" + bytes(24) + NEWEST.to_bytes(4, "big") * 2 + b"\x04raft\x01"
     )
     head = b"\x8bkvpeer\n\x01\x00" + len(body).to_bytes(2, "big") + zlib.crc32(body).to_bytes(4, "big")
     assert head + body == frames.encode_handshake(HandshakeKind.HELLO, frames.encode_greeting(GREETING))
@@ -44,7 +45,6 @@ def test_handshake_of_a_known_greeting_has_the_documented_bytes() -> None:
         st.text(max_size=200),
         st.text(max_size=50),
         st.tuples(st.integers(0, 2**64 - 1), st.integers(0, 2**64 - 1)),
-        has_cache=st.just(True),  # so the greeting has every field of this release, and the later bytes follow them
     ),
     st.binary(max_size=30),
 )
@@ -58,16 +58,10 @@ def test_greeting_any_survives_the_wire_and_later_fields_are_skipped(greeting: G
     assert greeting == frames.decode_greeting(handshake.body)
 
 
-def test_greeting_of_a_release_that_says_no_position_is_read() -> None:
-    """Nodes of two releases are in one cluster during an upgrade."""
-    assert frames.decode_greeting(frames.encode_greeting(GREETING)).position is None
-
-
-def test_greeting_of_a_release_without_the_memory_cache_says_so() -> None:
-    """Such a release ends its greeting with the algorithm."""
-    body = frames.encode_greeting(replace(GREETING, position=(3, 4), has_cache=True))
-    assert body.endswith(b"raft\x01")
-    assert frames.decode_greeting(body[:-1]).has_cache is False
+def test_short_greeting_of_the_first_releases_names_its_release() -> None:
+    """So the refusal can say what to do."""
+    body, version, _ = frames.encode_greeting(GREETING).partition(b"0.1.0")
+    assert frames.decode_greeting(body + version) == replace(GREETING, applies=0, allows=0, algorithm="")
 
 
 def test_handshake_cut_anywhere_waits_for_more() -> None:
@@ -92,7 +86,7 @@ def test_handshake_of_a_stranger_is_refused_with_the_reason(damage: bytes, said:
         frames.decode_handshake(damage)
 
 
-@pytest.mark.parametrize("body", [b"", b"short", frames.encode_greeting(GREETING)[:-1], b"\xff" * 200])
+@pytest.mark.parametrize("body", [b"", b"short", frames.encode_greeting(GREETING)[:60], b"\xff" * 200])
 def test_greeting_that_cannot_be_read_is_a_remote_error(body: bytes) -> None:
     """A body that is too short, or lies about its lengths, is the peer's fault."""
     with pytest.raises(RemoteError, match="greeting"):
