@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.config.exposure import UNPROVEN_PEERS
 from kvorum.consensus.requests.reads import confirm
-from kvorum.core.cluster_version import ACCESS_CONTROL
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AccessChange
@@ -28,13 +27,9 @@ if TYPE_CHECKING:
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.thrift.adapter.edge import Edge
 
-RISE_S: Final = 2.0
-RISE_POLL_S: Final = 0.05
-"""A new cluster raises its version a moment after its first election; a change waits so long for that."""
 
 ATTEMPTS: Final = 5
 """How often a change is made anew because another one came first."""
-
 
 CATCH_UP_S: Final = 10.0
 """How long a request without a token waits until this node knows whether the cluster is closed."""
@@ -137,26 +132,10 @@ class AccessAdministration:
         outcome = await self.change(lambda known: Changed({}, known.closed, {}), timeout_s, (name, renew))
         return outcome if isinstance(outcome, Refusal) else None
 
-    async def _wait_for_rise(self, timeout_s: float) -> Refusal | None:
-        for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
-            if self._executor.cluster_version >= ACCESS_CONTROL:
-                break
-            await asyncio.sleep(RISE_POLL_S)
-        present = self._executor.cluster_version
-        if present < ACCESS_CONTROL:
-            text = (
-                f"users and roles need cluster version {ACCESS_CONTROL}, and this cluster is at {present}; it rises "
-                "once all members run a release that knows it: kvorum status says who holds it back"
-            )
-            return Refusal(ErrorCode.UNAVAILABLE, text)
-        return None
-
     async def change(
         self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, Callable[[bytes], bytes]]
     ) -> dict[str, Any] | Refusal:
         """Write what ``make`` makes of the accounts, unless it raises a ValueError, and other records."""
-        if too_early := await self._wait_for_rise(timeout_s):
-            return too_early
         refusal = Refusal(ErrorCode.CONFLICT, "others change rights all the time; try again")
         for _ in range(ATTEMPTS):
             version = self._executor.access.version

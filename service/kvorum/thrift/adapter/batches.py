@@ -61,7 +61,7 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
         self.family = checked_family(request.column_family)
         self.keys, self.version = request.keys, request.read_version
         self.keys_only, self.with_ttl, self.with_sizes = request.keys_only, request.with_ttl, request.with_sizes
-        if self.with_ttl:
+        if self.with_ttl:  # reads don't wait for the rise, and an older store lacks the index of leases
             check_cluster_version(edge.state.cluster_version, RESULTS, "reading a time to live")
         if self.keys is OVERSIZED:
             refuse(ErrorCode.TOO_LARGE, f"more than {GET_MANY_KEYS_MAX} keys; ask for the others at the read_version")

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.cluster_version import FENCES
 from kvorum.core.codec import decode_fence, encode_operation
 from kvorum.core.errors import ErrorCode, LocalError
 from kvorum.thrift.adapter.call import WriteCall
 from kvorum.thrift.adapter.permissions import ForWriters
-from kvorum.thrift.adapter.validation import check_cluster_version, refuse
+from kvorum.thrift.adapter.validation import refuse
 from kvorum.thrift.protocol.codec import Request, encode_reply
 
 if TYPE_CHECKING:
@@ -24,7 +23,6 @@ class FenceCall(ForWriters, WriteCall, method="fence"):
 
     def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
-        check_cluster_version(self.connection.edge.state.cluster_version, FENCES, "a fence")
         try:
             fence = decode_fence(request.identities)
         except LocalError as flaw:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import LEASES_LISTED_MAX
@@ -17,7 +16,6 @@ from kvorum.thrift.adapter.call import Call, ReadCall, WriteCall
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForWriters, forbidden_end, foreign_lease
 from kvorum.thrift.adapter.validation import (
-    check_cluster_version,
     check_value,
     checked_identity,
     checked_lease,
@@ -60,12 +58,10 @@ class GrantLeaseCall(ForWriters, WriteCall, method="grantLease"):
     def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
         edge = self.connection.edge
-        check_cluster_version(edge.state.cluster_version, EXTENDED_OPERATIONS, "a lease")
         self.number = checked_ttl(request.ttl_ms)
         self.queue = queue = request.queue
         holder = request.holder or b""
         if queue is not None:
-            check_cluster_version(edge.state.cluster_version, ONE_REQUEST, "a lease that joins a queue")
             most = edge.key_bytes_max - PLACE_BYTES_MAX
             if not 0 < len(queue) <= most:
                 refuse(ErrorCode.INVALID_KEY, f"queue: the name of a lock has 1 to {most} bytes, not {len(queue)}")
@@ -105,7 +101,6 @@ class RevokeLeaseCall(ForWriters, LongWriteCall, method="revokeLease"):
     def prepare(self, request: Request) -> Steps[None]:
         """Judge and hand to routing."""
         edge, rights = self.connection.edge, self.connection.caller.rights
-        check_cluster_version(edge.state.cluster_version, EXTENDED_OPERATIONS, "a lease")
         lease_id = checked_lease(request.lease_id)
         if rights is not None and (refusal := (yield from forbidden_end(lease_id, rights, edge))) is not None:
             self.forbid(rights, refusal)
@@ -129,9 +124,7 @@ class RenewLeaseCall(Call, method="renewLease"):
 
     def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
-        edge = self.connection.edge
-        check_cluster_version(edge.state.cluster_version, EXTENDED_OPERATIONS, "a lease")
-        edge.routing.renew(checked_lease(request.lease_id), self, self.received, self.deadline)
+        self.connection.edge.routing.renew(checked_lease(request.lease_id), self, self.received, self.deadline)
 
     def renewed(self, ttl_ms: int) -> None:
         """Answer."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.core.cluster_version import ONE_REQUEST
 from tests.support.edge_calls import rise
 
 CLIENT = b"c" * 16
@@ -24,11 +23,4 @@ async def test_flawed_identities_are_refused(edge, line, identities):
     rise(edge)
     reply = await line.call("fence", identities=identities)
     assert (reply.error_code, reply.error[:19]) == ("INVALID_ARGUMENT", "identities: a fence")
-    assert not edge.routing.proposed
-
-
-async def test_fence_waits_for_its_cluster_version(edge, line):
-    """Members of 0.5.0 could not apply it."""
-    rise(edge, ONE_REQUEST)
-    assert "needs cluster version 9" in (await line.call("fence", identities=bytes(24))).error
     assert not edge.routing.proposed

@@ -97,17 +97,3 @@ async def test_only_what_sets_a_value_can_end_by_itself(risen, line) -> None:
     operations = [Operation("delete", b"a", ttl_ms=1000)]
     reply = await line.call("atomicCommit", read_version=0, operations=operations, read_conflict_keys=[])
     assert (reply.error_code, reply.error[:13]) == (ErrorCode.INVALID_OPERATION, "operations[0]")
-
-
-async def test_nothing_of_this_enters_the_log_before_all_members_know_it(edge, line) -> None:
-    """An older one could not apply it; the text says what it waits for."""
-    for method, fields in (
-        ("grantLease", {"ttl_ms": 1000}),
-        ("renewLease", {"lease_id": 1}),
-        ("revokeLease", {"lease_id": 1}),
-        ("setKey", {"key": b"k", "value": b"v", "ttl_ms": 1000}),
-    ):
-        reply = await line.call(method, **fields)
-        assert reply.error_code == ErrorCode.UNAVAILABLE
-        assert "cluster version" in reply.error
-    assert edge.routing.proposed == []

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.core.cluster_version import FENCES, RESULTS
+from kvorum.core.cluster_version import FENCES
 from kvorum.core.codec import encode_operation, operation_flaw, passes_quota
 from kvorum.core.operations import GrantLease
 from kvorum.core.queues import place_key
@@ -18,14 +18,6 @@ from tests.support.edge_calls import ONE, close, commit, rise
 
 def join(line, queue=b"q", holder=b"me"):
     return line.call("grantLease", ttl_ms=5000, queue=queue, holder=holder)
-
-
-async def test_nothing_of_it_enters_the_log_of_an_earlier_cluster_version(edge, line):
-    """The refusal names the version."""
-    rise(edge, RESULTS)
-    replies = [await join(line), await commit(line, Operation("ADD_TO_COUNTER", b"k", ONE))]
-    assert {(each.error_code, "needs cluster version 8" in each.error) for each in replies} == {("UNAVAILABLE", True)}
-    assert not edge.routing.proposed
 
 
 async def test_places_are_given_in_order_and_end_with_their_leases(edge, line):
