@@ -230,16 +230,19 @@ class Inspector:
                     f"{process!r} applies {entry!r}; committed is one of {self.committed.term_at(entry.index)}"
                 )
             if entry.kind == EntryKind.CLUSTER_VERSION:
-                self._raised[entry.index] = version = decode_version(entry.record, HEADER_BYTES)
-                if process.earlier and version > FLOOR:
-                    self._violated(f"{process!r} is given {entry!r}, which its earlier release cannot read")
-                self._disks.probes[Probe.VERSION_RAISED] += 1
+                self._rose(process, entry)
             if entry.kind == EntryKind.CONFIGURATION and (
                 not self.configurations or self.configurations[-1][0] < entry.index
             ):
                 self.configurations.append((entry.index, Configuration.decode(entry.record, HEADER_BYTES)))
         if len(process.consensus.manager._held) > HELD_SENDS_MAX:  # noqa: SLF001 - a bound is judged from outside
             self._violated(f"{process!r} holds back {len(process.consensus.manager._held)} messages")  # noqa: SLF001
+
+    def _rose(self, process: Process, entry: Entry) -> None:
+        self._raised[entry.index] = version = decode_version(entry.record, HEADER_BYTES)
+        if process.earlier and version > FLOOR:
+            self._violated(f"{process!r} is given {entry!r}, which its earlier release cannot read")
+        self._disks.probes[Probe.VERSION_RAISED] += 1
 
     def hashed(self, process: Process, index: Index, digest: str) -> None:
         """Check that all nodes have the same state at the same index."""

@@ -117,17 +117,10 @@ class Peers:
         """Refuse nodes of another cluster, with another list of nodes, or with the id of a member that is up."""
         standing = self._standing
         peer, theirs = greeting.node_id, greeting.cluster_id
-        if (flaw := age_flaw(greeting)) is not None:
-            return flaw
         if any(theirs) and theirs != standing.cluster_id and not greeting.holds_nothing:
             self._called_from(theirs)
-        if peer == standing.node_id:
-            return f"two nodes have the node id {peer}: start each with its own --node-id"
-        if greeting.algorithm != self._consensus.settings.algorithm:
-            return (
-                f"node {peer} runs [consensus] algorithm = {greeting.algorithm}, node {standing.node_id} runs "
-                f"{self._consensus.settings.algorithm}; all nodes of a cluster run the same"
-            )
+        if (flaw := age_flaw(greeting) or self._flaw_of_settings(greeting)) is not None:
+            return flaw
         if standing.removed:
             return standing.exclusion
         own = standing.cluster_id
@@ -148,6 +141,17 @@ class Peers:
                 return conflict
             self._processes[peer] = greeting.process
             self._clusters[peer] = theirs
+        return None
+
+    def _flaw_of_settings(self, greeting: Greeting) -> str | None:
+        peer, own, algorithm = greeting.node_id, self._standing.node_id, self._consensus.settings.algorithm
+        if peer == own:
+            return f"two nodes have the node id {peer}: start each with its own --node-id"
+        if greeting.algorithm != algorithm:
+            return (
+                f"node {peer} runs [consensus] algorithm = {greeting.algorithm}, node {own} runs {algorithm}; "
+                "all nodes of a cluster run the same"
+            )
         return None
 
     def _called_from(self, cluster_id: bytes) -> None:
