@@ -12,10 +12,11 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
 
-from kvorum.testing.ports import HTTP_PORT_DISTANCE, find_free_ports
+from kvorum.testing.ports import find_free_ports
 from kvorum.testing.process import START_S, Process, stop_all, wait_for
 from kvorum.testing.settling import is_settled
 from kvorum_idl.clock import monotonic
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -12,8 +12,7 @@ from collections import deque
 from functools import cache
 from typing import TYPE_CHECKING, Final
 
-from kvorum_idl.endpoints import HTTP_PORT_DISTANCE as HTTP_PORT_DISTANCE  # noqa: PLC0414 - for cluster.py
-from kvorum_idl.endpoints import PEER_PORT_DISTANCE
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
