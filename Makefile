@@ -203,7 +203,7 @@ limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvoru
 ##@ Benchmarks; each takes OPTIONS=--help, and e2e/bench/README.md has their methods
 
 BENCHMARKS := programs failover sick fleet false-alarms tasks celery-speed cache-speed cache-bounds sockets archive \
-	read-scaling prices steady restart large-store scan clear idle against queue-soak tasks-soak celery-faults celery-soak moments
+	read-scaling prices steady restart large-store scan clear idle top against queue-soak tasks-soak celery-faults celery-soak moments
 
 # A benchmark runs in the environment that is its prerequisite. FRAMEWORKS has Redis's client without hiredis.
 $(BENCHMARKS):
@@ -228,6 +228,7 @@ large-store: $(READY) ## verify, back up, restore, refill and reclaim large stor
 scan: $(READY) ## time the scan of a large store under writes
 clear: $(READY) ## measure how long calls wait while a commit deletes millions of keys
 idle: $(READY) ## measure the CPU time of idle nodes
+top: $(READY) ## measure what kvorum top takes from the peak of writes
 against: $(READY) ## compare this checkout with a commit; OPTIONS=HEAD~1
 queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused
 tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused

@@ -68,9 +68,10 @@ class ConflictError(KvorumError):
     retry_transaction = True
     key: Any = None
     """
-    The conflicting key, if ``run`` gave up retrying and could find the key; otherwise None.
+    A key that the transaction read and others wrote; None if none is known.
 
-    `KvorumClient` reports the key as bytes. A database from `connect` reports the decoded key.
+    A key within a range is known only once ``run`` has given up. A database from `connect` raises the error with the
+    decoded key. `KvorumClient` and observers get the key as bytes.
     """
 
     def __str__(self) -> str:

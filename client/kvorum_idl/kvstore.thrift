@@ -377,6 +377,7 @@ struct AtomicCommitRequest {
 /**
  * `unmet`: a condition did not hold, and nothing was written. `existed`: how many operations REMOVE and EXPIRE found their
  * key. `numbers`: what the increments came to. Each is absent if it is false, 0 or empty.
+ * `conflict_key`, with CONFLICT: in hexadecimal, one of `read_conflict_keys` that was written since the read version.
  */
 struct AtomicCommitResponse {
   1: required bool success,
@@ -391,6 +392,7 @@ struct AtomicCommitResponse {
   35: optional i32 existed,
   36: optional list<i64> numbers,
   50: optional i32 contenders,
+  67: optional string conflict_key,
 }
 
 struct SetVersionstampedKeyRequest {
@@ -729,6 +731,24 @@ struct GetDatabaseStatsResponse {
   20: optional string error_code,
 }
 
+/**
+ * For `kvorum top`. The first call with a `look_id` makes the node measure its calls; `prefix` chooses their keys.
+ * Each further call fetches what was measured since. The look ends with `is_last`, or after 15 s without a call.
+ */
+struct GetLoadRequest {
+  1: required i64 look_id,
+  2: optional binary prefix,
+  3: optional bool is_last,
+}
+
+/** `load` is JSON for the command and the console. Its form may change with any release. */
+struct GetLoadResponse {
+  1: required bool success,
+  2: optional string error,
+  3: optional string error_code,
+  4: optional string load,
+}
+
 struct GetNodeInfoRequest {
   1: optional string auth_token,
   2: optional i32 node_id,
@@ -745,6 +765,7 @@ struct GetNodeInfoResponse {
  * With `backs_off`, the writes of this connection are refused early when the cluster is overloaded.
  * With `hears_refusal` in a connection's first call, a node at its limit of connections answers with `turned_away`.
  * With `gives_way`, the node closes this connection when others need the room. See contract section 3.11.
+ * `program` and `host` name the client in `kvorum top`.
  */
 struct GetStatusRequest {
   1: optional string auth_token,
@@ -752,6 +773,8 @@ struct GetStatusRequest {
   49: optional bool backs_off,
   60: optional bool hears_refusal,
   63: optional bool gives_way,
+  68: optional string program,
+  69: optional string host,
 }
 
 /**
@@ -841,4 +864,5 @@ service TransactionalKV {
   GetNodeInfoResponse getNodeInfo(1: GetNodeInfoRequest request),
   GetStatusResponse getStatus(1: GetStatusRequest request),
   WitnessResponse witness(1: WitnessRequest request),
+  GetLoadResponse getLoad(1: GetLoadRequest request),
 }

@@ -55,6 +55,7 @@ METHODS: Final = {
     "ping": CallKind.LOCAL,
     "getClusterHealth": CallKind.LOCAL,
     "getDatabaseStats": CallKind.LOCAL,
+    "getLoad": CallKind.LOCAL,
     "getNodeInfo": CallKind.LOCAL,
     "getStatus": CallKind.LOCAL,
     "witness": CallKind.LOCAL,

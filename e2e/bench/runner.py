@@ -57,6 +57,7 @@ MODULES: Final = {
     "steady": "steady.benchmark",
     "tasks": "tasks.speed",
     "tasks-soak": "tasks.soak",
+    "top": "load.top",
 }
 _DEFAULT: Final = " (default: %(default)s)"
 

@@ -32,6 +32,12 @@ class Inspector:
         reply = await self._caller.call_node(endpoint, "getStatus", {"with_overview": True}, timeout_s)
         return node_status(endpoint, reply), json.loads(reply.overview or "{}")
 
+    async def load(self, look_id: int, prefix: bytes, timeout_s: float, *, is_last: bool) -> dict[str, Any]:
+        """What the first node has measured since the previous call of this look."""
+        fields: dict[str, object] = {"look_id": look_id, "prefix": prefix, "is_last": is_last}
+        reply = await self._caller.call_node(self.client.endpoints[0], "getLoad", fields, timeout_s)
+        return dict(json.loads(reply.load))
+
     async def figures(self) -> tuple[dict[str, Any], int]:
         """The overview of any node that answers, and the oldest readable version."""
         reply = await self._caller.call("getStatus", {"with_overview": True})

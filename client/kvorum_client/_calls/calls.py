@@ -30,6 +30,7 @@ from kvorum_client._monitor.leader import LeaderTracker, SeveralClustersError, S
 from kvorum_client._monitor.waiting import Waiting
 from kvorum_client.errors import (
     CertificateRefusedError,
+    ConflictError,
     InvalidRequestError,
     KvorumError,
     OutcomeUnknownError,
@@ -743,6 +744,18 @@ class Caller:
             deadline = Deadline(timeout_s)  # opening a connection with TLS has taken three round trips
         return await self._attempt(pool, method, kind, fields, deadline=deadline, attempt_s=timeout_s)
 
+    async def greet_node(self, endpoint: str, timeout_s: float) -> NodeStatus:
+        """Ask one node for its status without showing the token: the address may lead to another cluster."""
+        connection = await self.nodes.pools[endpoint].acquire(self._begin(timeout_s))
+        try:
+            reply = await asyncio.wait_for(connection.greet(), timeout_s)
+        except TimeoutError:
+            text = f"{endpoint} does not answer"
+            raise UnavailableError(text, endpoint=endpoint) from None
+        if not reply.success:
+            raise error_of(reply.error_code, reply.error, endpoint, kind=CallKind.LOCAL)
+        return node_status(endpoint, reply)
+
     async def status(self, endpoint: str) -> NodeStatus:
         """Ask one node for its status, once and briefly."""
         reply = await self.call_node(endpoint, "getStatus", {}, self.settings.status_timeout_s)
@@ -778,6 +791,8 @@ def _refusal_in(reply: Any, code: str, text: str, endpoint: str, kind: CallKind)
     """The error of a reply, with the node's hints."""
     problem = error_of(code, text, endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
     problem._contenders = getattr(reply, "contenders", None) or 0  # noqa: SLF001 - of this package
+    if isinstance(problem, ConflictError) and (key := getattr(reply, "conflict_key", None)):
+        problem.key = bytes.fromhex(key)
     return problem
 
 

@@ -18,6 +18,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base.times import DEAD_LINK_S, SUSPECT_S
+from kvorum_client._connections.own_name import own_name
 from kvorum_client._connections.tokens import is_private, missing_in_pod, stamp_of
 from kvorum_client._connections.wire import MessageScanner, Method
 from kvorum_client.errors import (
@@ -177,6 +178,8 @@ class Connection(asyncio.Protocol):
     def greet(self) -> asyncio.Future[Any]:
         """Ask for the node's status, without showing the token: it may be anybody."""
         fields: dict[str, object] = {"backs_off": True, "hears_refusal": True, "gives_way": self.gives_way or None}
+        if self.extra_info("socket") is not None:  # else the node runs in this process
+            fields |= own_name()
         greeting = self._call_own(_STATUS, fields)
         greeting.add_done_callback(self._end_if_turned_away)
         return greeting

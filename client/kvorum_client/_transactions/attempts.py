@@ -82,7 +82,7 @@ class Attempts:
             return
         may = transaction.may_begin_again(problem, retry_unknown=self._retry_unknown)
         if not may or self._left == 0 or self._deadline.remaining <= 0:
-            if isinstance(problem, ConflictError) and problem.code is not None:
+            if isinstance(problem, ConflictError) and problem.code is not None and problem.key is None:
                 problem.key = await transaction.find_conflict()
             raise problem
         await on_loop(self._contender.pause(transaction.collides_on, problem._contenders))  # noqa: SLF001 - of this package

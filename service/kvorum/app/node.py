@@ -248,6 +248,7 @@ class Node:
         consensus.health.on_aside = self.server.step_aside
         consensus.cutter.archived_index = self.backups.archived_index
         edge.cache = self.cache
+        edge.meter.applying_s = lambda: consensus.applier.histogram.sum_s
         edge.overview = self._overview.text
         edge.store_full = lambda: self.space.plan.full_by
 

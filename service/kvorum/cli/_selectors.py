@@ -10,7 +10,7 @@ import shlex
 from typing import Final
 
 from kvorum.cli.notation import read_key, show_key
-from kvorum.console import usage
+from kvorum.console import tree, usage
 from kvorum_client._base.usage import SESSIONS
 from kvorum_client.subspace import Subspace
 
@@ -25,7 +25,7 @@ def selector(row: usage.Row, rows: list[usage.Row], url_space: Subspace | None) 
         return ""
     if _holds_other_parts(row, rows):
         return "(holds other parts too)"
-    if row.part == usage.OTHER and not below.startswith(b"\x02"):
+    if row.part == usage.OTHER and row.where.endswith(usage.RAW):
         return "(shown only without --url)" if url_space else f"{_raw_option(below)} (without --url)"
     return _tuple_option(row.place, url_space) if url_space else "(shown only with --url)"
 
@@ -45,7 +45,7 @@ def _raw_option(prefix: bytes) -> str:
 
 def _tuple_option(place: bytes, space: Subspace) -> str:
     """Empty if the commands would read the text as other bytes."""
-    ends_element = place.endswith(b"\0")
+    ends_element = bool(tree.elements_of(place))
     option, packed = ("--prefix", place) if ends_element else ("--text-prefix", place + b"\0")
     try:
         text = show_key(space.unpack(packed))

@@ -26,6 +26,7 @@ PAGE: Final = {
         "range": ("keys", "Print the keys and values of a range."),
         "watch": ("keys", "Print changes as they happen."),
         "status": ("status", "Show the role and progress of all members."),
+        "top": ("top", "Show who loads the cluster, and with which keys."),
         "console": ("console_command", "Show a database in a browser."),
     },
     "Queues, locks and leases": {

@@ -22,6 +22,7 @@ from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
 from kvorum.cli.snapshots import At, AtVersion, Identities, NoArchive, found, moment_of, reading
+from kvorum.cli.subspaces import SUBSPACE_HELP, path_of, show_path
 from kvorum.cli.target import Target, target_from, url_option
 from kvorum.config.moment import show_time
 from kvorum.core.limits import KEY_BYTES_MAX
@@ -39,8 +40,6 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PIPE: Final = "-"
-HERE: Final = "."
-"""As ``--subspace``: the path of the URL itself. An import takes it even if the export came from below it."""
 URL_HELP: Final = "The database, as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
 FromBackup = Annotated[
     str | None,
@@ -50,12 +49,7 @@ FromBackup = Annotated[
         help="Export from this backup instead of --url. Name the backup as for snapshot restore.",
     ),
 ]
-OnlySubspace = Annotated[
-    str,
-    typer.Option(
-        "--subspace", help="Export only this subspace, such as shop/eu. It is relative to the path of the URL."
-    ),
-]
+OnlySubspace = Annotated[str, typer.Option("--subspace", help=f"Export only this subspace. {SUBSPACE_HELP}")]
 AsOf = Annotated[
     int | None,
     typer.Option(
@@ -122,11 +116,6 @@ def export(
         work.from_url(target, version, changes_since)
 
 
-def path_of(subspace: str) -> tuple[str, ...]:
-    """The parts of ``shop/eu``."""
-    return () if subspace == HERE else tuple(part for part in subspace.split("/") if part)
-
-
 def span_of(space: Subspace) -> tuple[bytes, bytes]:
     """All keys of a subspace; without a prefix also those that are no tuples."""
     return space.prefix, space.prefix + BEHIND_ALL if space.prefix else b"\xff" * KEY_BYTES_MAX
@@ -140,7 +129,7 @@ def opened(target: Target, subspace: str) -> Iterator[tuple[asyncio.Runner, Asyn
     with client_errors(), asyncio.Runner() as runner:
         db = target.database(own=False, path=path)
         try:
-            yield runner, db, "/".join(path)
+            yield runner, db, show_path(path)
         finally:
             runner.run(db.close())
 
@@ -250,7 +239,7 @@ class Export:
             with reading("unpacking", backup) as (chunks, tail):
                 store = stack.enter_context(unpacked(chunks, Path(directory), tail))
             saved = store.manifest
-            first = first_line("/".join(path), self._family, saved.index, store.time_ms / 1000, values=None)
+            first = first_line(show_path(path), self._family, saved.index, store.time_ms / 1000, values=None)
             family = b"" if self._family in {None, "default"} else str(self._family).encode()
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)
@@ -293,6 +282,8 @@ class Export:
                 Directory(Path(self._file).parent).write(Path(self._file).name, pieces(), replace=self._force)
         left_out = f"; {leased:,} that belong to leases were left out" if leased else ""
         note(f"exported {keys:,} keys of version {version}{left_out}")
+        if not keys and any(part.isdigit() for part in self._subspace.split("/")):
+            note("digits in --subspace name a string; for a number, write them in brackets: tenant/[42]")
 
     def list_versions(self, target: Target) -> None:
         """Print a line for each commit, oldest first, with the version that has the keys as they were before it."""

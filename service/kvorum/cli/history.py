@@ -15,12 +15,13 @@ import typer
 
 from kvorum.backup.source import find_spans
 from kvorum.cli.declare import command
-from kvorum.cli.exports import path_of, span_of
+from kvorum.cli.exports import span_of
 from kvorum.cli.notation import read_key, show_key
 from kvorum.cli.output import note, usage_error
 from kvorum.cli.snapshot_output import note_gap, one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials
 from kvorum.cli.snapshots import TIMES, Identities, reading, time_of
+from kvorum.cli.subspaces import path_of
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.cli.text import for_terminal
 from kvorum.config.moment import is_end, show_time
@@ -70,7 +71,7 @@ def history(
         typer.Argument(help="The key: a string, or a tuple as in Python. Default: all keys of the subspace."),
     ] = None,
     subspace: Annotated[
-        str, typer.Option("--subspace", help="The subspace, such as shop/eu. Default: the top level.")
+        str, typer.Option("--subspace", help=r"The subspace, such as shop/eu or tenant/\[42]. Default: the top level.")
     ] = "",
     prefix: KeyPrefix = None,
     since: SinceTime = None,

@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.exports import HERE, PIPE, URL_HELP, opened, path_of, span_of
+from kvorum.cli.exports import PIPE, URL_HELP, opened, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
+from kvorum.cli.subspaces import HERE, SUBSPACE_HELP, path_of, show_path
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
 from kvorum.config.text import is_unexpanded
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader
@@ -45,7 +46,7 @@ def import_keys(
         str,
         typer.Option(
             "--subspace",
-            help=f"Import into this subspace. It is relative to the path of the URL, and {HERE} is that path itself.",
+            help=f"Import into this subspace. {SUBSPACE_HELP} {HERE} is that path itself.",
         ),
     ] = "",
     family: Annotated[
@@ -82,7 +83,7 @@ def _must_be_names(subspace: str) -> None:
     if not path_of(subspace):
         usage_error(f"--subspace {subspace} has no name. Write one, or leave the option out")
     for name in path_of(subspace):
-        if name in {".", ".."} or is_unexpanded(name):
+        if isinstance(name, str) and (name in {".", ".."} or is_unexpanded(name)):
             usage_error(
                 f"--subspace would make a subspace named {name!r}. Write names such as shop/eu, or {HERE} alone for "
                 "the path of the URL. If you mean this name, write it with escapes in the path of a cluster's URL"
@@ -173,7 +174,7 @@ class Import:
         self._file = file
         self._name = "standard input" if file == PIPE else file
         self._subspace = subspace
-        self._path = "/".join((*target.address.path, *path_of(subspace)))
+        self._path = show_path((*target.address.path, *path_of(subspace)))
         is_new = not target.address.endpoints and not holds_database(target.address.directory)
         self._may_move_up = subspace == HERE or is_new
         """A new directory has no other application, and its URL has no place for a subspace."""

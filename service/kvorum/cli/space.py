@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
 
 from kvorum.cli._selectors import selector
 from kvorum.cli.declare import command
@@ -10,6 +12,7 @@ from kvorum.cli.output import fail, note, print_json, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.progress import progress
 from kvorum.cli.queues import WRONG_PATH
+from kvorum.cli.subspaces import SUBSPACE_HELP, path_of
 from kvorum.cli.target import ENDPOINTS, OUTPUT, Target, target_from, url_option
 from kvorum.console import usage
 from kvorum.console.tree import Folder
@@ -24,7 +27,10 @@ _URL: Final = url_option("Count the keys below the path of this URL. Default: al
 
 
 @command("space", target_from(_URL, ENDPOINTS, OUTPUT))
-async def space(target: Target) -> None:
+async def space(
+    target: Target,
+    subspace: Annotated[str, typer.Option("--subspace", help=f"Count only this subspace. {SUBSPACE_HELP}")] = "",
+) -> None:
     """
     Show what takes the space: results, queues, dead letters, sessions, caches, messages, locks and other keys.
 
@@ -32,7 +38,7 @@ async def space(target: Target) -> None:
     """
     target.must_exist()
     url_space = Subspace(target.address.path) if target.address else None
-    home = Folder(url_space.prefix if url_space else b"")
+    home = Folder(Subspace(path_of(subspace), url_space.prefix if url_space else b"").prefix)
     async with ProgramKeys(target).open() if target.address else target.client() as client:
         try:
             rows = await _measure(client, home)

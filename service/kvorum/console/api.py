@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import caches, coordination, edits, history, keys, schedules, space, tasks
+from kvorum.console import caches, coordination, edits, history, keys, schedules, space, tasks, top
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -47,6 +47,7 @@ READS: Final[dict[str, Answer]] = {
     "count": keys.count,
     "size": keys.size,
     "space": space.measure,
+    "top": top.look,
     "changes": history.changes,
     "history": history.earlier_values,
     "earlier": history.earlier_value,
@@ -103,7 +104,7 @@ class Api:
             session = await self._source.session(visitor)
             await self._turn()
             try:
-                question = Question(self._source, session, arguments)
+                question = Question(self._source, visitor, session, arguments)
                 if name in WRITES and self._source.has_login:
                     return await _audited(name, function, question, visitor)
                 return await function(question)

@@ -9,7 +9,7 @@ from kvorum.console.source import RefusedError
 from kvorum.console.tree import Folder, within
 
 if TYPE_CHECKING:
-    from kvorum.console.source import Session, Source, Span
+    from kvorum.console.source import Session, Source, Span, Visitor
 
 T = TypeVar("T")
 
@@ -22,8 +22,8 @@ def invalid(text: str) -> NoReturn:
 class Question:
     """See the module text. Keys travel as hex, so that no byte is lost."""
 
-    def __init__(self, source: Source, session: Session, arguments: dict[str, Any]) -> None:
-        self._source, self.session, self._arguments = source, session, arguments
+    def __init__(self, source: Source, visitor: Visitor, session: Session, arguments: dict[str, Any]) -> None:
+        self.source, self.visitor, self.session, self._arguments = source, visitor, session, arguments
         self.client = session.client
         self.home, self.cbor = Folder(source.home), source.cbor
         self.family = self.text("family") or None
@@ -76,7 +76,7 @@ class Question:
 
     async def spans(self, span: Span, family: str | None) -> list[Span]:
         """The parts of a range that the user may read; if there is none, all of it, which the node then refuses."""
-        return within(await self._source.readable(self.session, family), *span) or [span]
+        return within(await self.source.readable(self.session, family), *span) or [span]
 
     async def version(self) -> int:
         """One that shows all acknowledged writes."""

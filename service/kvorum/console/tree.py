@@ -38,7 +38,7 @@ class Folder(NamedTuple):
     def of(cls, name: str) -> Folder:
         """Inverse of `id`; raises ValueError."""
         prefix = bytes.fromhex(name[1:])
-        if not prefix or not (prefix.endswith(b"/") if name[0] == "r" else name[0] == "t" and _elements(prefix, 0)):
+        if not prefix or not (prefix.endswith(b"/") if name[0] == "r" else name[0] == "t" and elements_of(prefix)):
             raise ValueError(name)
         return cls(prefix, name[0] == "r")
 
@@ -76,7 +76,7 @@ class Step(NamedTuple):
         return {"name": name, "type": self.type, **which}
 
 
-def _elements(key: bytes, at: int) -> tuple[Element, ...]:
+def elements_of(key: bytes, at: int = 0) -> tuple[Element, ...]:
     """What follows in a key, if `pack` has made it."""
     try:
         found = unpack(key, at)
@@ -108,7 +108,7 @@ def steps(key: bytes, start: Folder, limit: int = STEPS_MAX) -> list[Step]:
 
 def _steps(key: bytes, at: int, limit: int, *, is_raw: bool) -> list[Step]:
     found = []
-    elements = () if is_raw else _elements(key, at)
+    elements = () if is_raw else elements_of(key, at)
     for element in elements[:limit]:
         at += len(pack((element,)))
         found.append(Step(Folder(key[:at]), _name(element), type(element).__name__, at < len(key)))

@@ -38,6 +38,9 @@ REST: Final = "(the rest)"
 RAW: Final = " (raw)"
 """Ends the label of keys that are no tuples."""
 
+_BRACKETS: Final = {"str": "{}", "raw": "{}", "UUID": "[UUID('{}')]"}
+"""Around the name of an element, by its type."""
+
 _OF_OTHERS: Final = Use(OTHER)
 _OF_LOCKS: Final = Home(locks.LOCKS, lambda _: LOCKS)
 _HOMES: Final = {
@@ -47,6 +50,9 @@ _HOME_NAME: Final = re.compile(rb"(?:%b)(?=[^\xff])" % b"|".join(map(re.escape, 
 """Finds a home below any path. Before 0xff, a zero byte does not end its text."""
 _PREFIX: Final = re.compile(rb"\x02?[^\0-\x1f:/]{1,100}[:/]|\x02[^\0]{1,100}\0(?=[^\xff])")
 """Text up to the first colon or slash, or else the first string of a longer tuple."""
+_INTEGER: Final = b"|".join(rb"\x%02x.{%d}" % (0x14 + size, abs(size)) for size in range(-8, 9))
+_NUMBER: Final = re.compile(rb"(?:%b|(?<=.)\x30.{16})(?=.)" % _INTEGER, re.DOTALL)
+"""The first element of a longer tuple, if it is an integer or a UUID. At the top level, text can look like a UUID."""
 
 
 class Row(NamedTuple):
@@ -94,7 +100,7 @@ class _Tally:
             else:
                 self._count(use, path, home, size)
         else:
-            prefix = _PREFIX.match(key, len(self._start))
+            prefix = _NUMBER.match(key, len(self._start)) or _PREFIX.match(key, len(self._start))
             self._count(_OF_OTHERS, b"", key[: prefix.end()] if prefix else b"", size)
 
     def _count(self, use: Use, path: bytes, place: bytes, size: int) -> None:
@@ -140,7 +146,9 @@ class _Tally:
             return REST
         path = path_of(self._start) + "/" if self._start else ""
         text = place.removeprefix(self._start)
-        if text.endswith(b"\0"):
+        if not text.startswith(b"\x02") and tree.elements_of(text) and _NUMBER.match(place + b"\0", len(self._start)):
+            return f"{path_of(place)}/"
+        if text.endswith(b"\0") and text.startswith(b"\x02"):
             return f"{path}{tree.text_of(text[1:-1])}/"
         if text.startswith(b"\x02"):
             return f"{path}{tree.text_of(text[1:])}*"
@@ -148,8 +156,9 @@ class _Tally:
 
 
 def path_of(subspace: bytes) -> str:
-    """The names of a subspace's elements, with slashes between them."""
-    return "/".join(step["name"] for step in tree.path_of_folder(tree.Folder(subspace), tree.Folder(b"")))
+    """A subspace as ``--subspace`` takes it: ``shop/eu``, or ``tenant/[42]`` with an element that is no string."""
+    steps = tree.path_of_folder(tree.Folder(subspace), tree.Folder(b""))
+    return "/".join(_BRACKETS.get(step["type"], "[{}]").format(step["name"]) for step in steps)
 
 
 async def step(inspector: Inspector, start: bytes, begin: bytes, end: bytes) -> tuple[list[Row], bytes | None]:

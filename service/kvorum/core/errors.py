@@ -57,6 +57,8 @@ class Refusal(NamedTuple):
     text: str
     leader_id: int | None = None
     leader_endpoint: str | None = None
+    key: bytes | None = None
+    """With CONFLICT: a key that was read and has been written since, if one is known. Keys never go into `text`."""
 
 
 class KvorumError(Exception):

@@ -21,6 +21,7 @@ from kvorum.thrift.adapter import (  # noqa: F401
     writes,
 )
 from kvorum.thrift.adapter.call import CALL_TYPES, PlainCall, UnknownMethodCall
+from kvorum.thrift.adapter.measured import measured
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.fast import request_reader
 from kvorum.thrift.protocol.scanner import LONG_LIST
@@ -42,6 +43,9 @@ FEW_BYTES: Final = 512
 _QUICK_METHODS: Final = ("get", "cacheGet", "cacheWrite", "witness")
 _QUICK_BYTES_MAX: Final = 8 * 1024
 """A node usually has the reply to these methods at hand. So their lone requests need no turn up to this size."""
+
+_UNMEASURED: Final = (b"witness", b"getLoad")
+"""A witness is part of a call that another node counts."""
 
 _LONE_ITEMS_MAX: Final = 16
 """A request with a longer list takes the general way, which counts the list's memory."""
@@ -69,7 +73,7 @@ class Route:
 class Routes:
     """Where a message goes, by its name; made once per server."""
 
-    __slots__ = ("by_name", "message_bytes_max", "rules", "unknown")
+    __slots__ = ("_unmeasured", "by_name", "message_bytes_max", "rules", "unknown")
 
     def __init__(self, edge: Edge) -> None:
         self.message_bytes_max = edge.settings.message_bytes_max
@@ -77,7 +81,7 @@ class Routes:
             name.encode(): codec.list_rules(name, CALL_TYPES[name].list_limits(edge.settings)) for name in codec.METHODS
         }
         methods = [*edge.methods.values(), edge.witness_method]
-        self.by_name = {method.name.encode(): self._route_of(method) for method in methods}
+        self.by_name = self._unmeasured = {method.name.encode(): self._route_of(method) for method in methods}
         self.unknown = Route(edge.unknown_method, UnknownMethodCall)
 
     def _route_of(self, method: Method) -> Route:
@@ -103,6 +107,15 @@ class Routes:
             return None
         decoded = route.read(data, at, route.items_max)
         return None if decoded is None else (route, decoded)
+
+    def measure(self, is_on: bool) -> None:  # noqa: FBT001 - a switch
+        """Lead to calls that measure themselves, or back. So measuring costs nothing while it is off."""
+        self.by_name = self._unmeasured
+        if is_on:
+            self.by_name = {
+                name: route if name in _UNMEASURED else replace(route, call_type=measured(route.call_type))
+                for name, route in self._unmeasured.items()
+            }
 
     def closed(self) -> Routes:
         """Routes of plain connections where only TLS is allowed: they lead to a refusal."""

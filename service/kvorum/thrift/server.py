@@ -142,6 +142,8 @@ class ThriftServer:
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
         self.edge.spare_room = SpareRoom(self._connections, settings.connections_max)
+        self.edge.meter.switch = self.routes.measure
+        self.edge.meter.callers = lambda: (connection.caller for connection in self._connections)
         routing.when_barred(self._bar)
         self._marked: list[Connection] = []
         self._loop: asyncio.AbstractEventLoop | None = None

@@ -236,6 +236,7 @@ def steps(k: bytes) -> Iterator[Step]:
     yield Step("7", "getStatus", {}, {**OK, "role": SOME, "members": SOME, "leader_endpoint": SOME})
     yield Step("7", "getClusterHealth", {}, {"success": True, "cluster_health": SOME})
     yield Step("7", "getDatabaseStats", {}, {"success": True, "database_stats": SOME})
+    yield Step("7", "getLoad", {"look_id": 1, "is_last": True}, {**OK, "load": SOME})
     yield Step("7", "getNodeInfo", {}, {"success": True, "node_info": SOME})
     yield Step(
         "8", "setFaultInjection", {"fault_type": "timeout"}, {"success": False, "error": SOME, "error_code": SOME}

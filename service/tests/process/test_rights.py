@@ -96,6 +96,7 @@ REQUESTS: list[tuple[str, dict[str, Any], set[str]]] = [
     ("addReadConflict", {"key": KEY}, EVERYBODY),
     ("addReadConflictRange", {"start_key": BEGIN, "end_key": END}, EVERYBODY),
     ("setFaultInjection", {"fault_type": "timeout", "probability": 0.0}, ADMINISTRATORS),
+    ("getLoad", {"look_id": 1, "is_last": True}, ADMINISTRATORS),
     ("getDatabaseStats", {}, CLIENTS),
     ("getClusterHealth", {}, EVERYBODY),
     ("getNodeInfo", {}, EVERYBODY),

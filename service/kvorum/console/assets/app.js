@@ -13,10 +13,12 @@ import { ask, insist, repeat, resource, setToken, state } from "./state.js";
 import { schedulesView } from "./schedules.js";
 import { spaceView } from "./space.js";
 import { jobView, jobsView, tasksView, workersView } from "./tasks.js";
+import { topView } from "./top.js";
 
 // Name, title, the entry of the navigation to which it belongs, and what makes it.
 const VIEWS = [
   ["cluster", "Cluster", "cluster", clusterView],
+  ["top", "Top", "top", topView],
   ["keys", "Keys", "keys", keysView],
   ["key", "Key", "keys", keyView],
   ["locks", "Locks", "locks", locksView],

@@ -130,7 +130,15 @@ class ConflictCheck:
                 written = yield from self._written(read, read_version)
             else:
                 written = self._keys_written(list(read.keys), read_version)
-        return _conflict(read_version, "was written") if written else None
+        return _conflict(read_version, "was written", self._first_written(commit)) if written else None
+
+    def _first_written(self, commit: AtomicCommit) -> bytes | None:
+        """The first of a commit's single keys that was written since its read version, for the client to see."""
+        keys = commit.conflict_keys[:KEYS_LOOKED_UP_MAX]
+        if len(keys) == 1 and not commit.conflict_ranges:
+            return keys[0]
+        versions = self.versions([CURRENT_DEFAULT + key for key in keys])
+        return next((key for key, version in zip(keys, versions, strict=True) if version > commit.read_version), None)
 
     def refusal_in_backlog(self, commit: AtomicCommit) -> Generator[None, None, Refusal | None]:
         """For a commit that has passed `refusal`: refuse it if it has seen a key which is overdue now."""
@@ -247,9 +255,9 @@ def _first_verdict(*legs: Iterator[bool | None]) -> Generator[None, None, bool]:
         yield
 
 
-def _conflict(read_version: Index, what: str) -> Refusal:
+def _conflict(read_version: Index, what: str, key: bytes | None = None) -> Refusal:
     text = f"a key read by this transaction {what} after read version {read_version}; start it again"
-    return Refusal(ErrorCode.CONFLICT, text)
+    return Refusal(ErrorCode.CONFLICT, text, key=key)
 
 
 def _too_old(commit: AtomicCommit, why: str) -> Refusal:

@@ -16,12 +16,14 @@ if TYPE_CHECKING:
 class Caller:
     """A client proves who it is with a certificate, a token, or both. The token counts first."""
 
-    __slots__ = ("_certificate_proofs", "address", "proofs", "proven_by", "proven_until", "rights")
+    __slots__ = ("_certificate_proofs", "address", "host", "program", "proofs", "proven_by", "proven_until", "rights")
 
     def __init__(self, address: str, secured: Secured | None = None) -> None:
         certificate = None if secured is None else secured.certificate
         self._certificate_proofs = () if certificate is None else proofs_of_certificate(certificate)
         self.address = address
+        self.program = self.host = b""
+        """What the client calls itself, for ``kvorum top``. Nothing proves it."""
         self.proofs: tuple[str, ...] = self._certificate_proofs
         """What the client has shown, the most important first; see `security.access`."""
         self.proven_until = math.inf

@@ -48,6 +48,8 @@ if TYPE_CHECKING:
         """What a call needs of `_connection.caller.Caller`."""
 
         address: str
+        program: bytes
+        host: bytes
         proofs: tuple[str, ...]
         rights: Rights | None
 

@@ -144,13 +144,16 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
         self.propose(body, checked_identity(request.client_id, request.request_id))
 
     def failure_reply(self, refusal: Refusal) -> bytes:
-        """Encode a failed reply; that of a conflict says how many contend."""
+        """Encode a failed reply; that of a conflict says how many contend, and names the key."""
+        hints: dict[str, object] = {}
         if refusal.code == ErrorCode.CONFLICT and (keys := getattr(self, "contended", None)):  # not if injected
             edge = self.connection.edge
             count = edge.contenders.count(keys, id(self.connection), edge.clock())
             if count > 1 and self.appended:
-                return self.method.failure_reply(self.seqid, refusal, contenders=count)
-        return super().failure_reply(refusal)
+                hints["contenders"] = count
+        if refusal.key is not None and self.appended:
+            hints["conflict_key"] = refusal.key.hex()
+        return self.method.failure_reply(self.seqid, refusal, **hints)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:
         """Encode the commit version, for a known retry that of its first attempt, and whatever else came of it."""

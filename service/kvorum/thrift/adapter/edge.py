@@ -16,6 +16,7 @@ from kvorum.thrift.diagnostics import RecentAverage
 from kvorum.thrift.faults import FaultInjector
 from kvorum.thrift.heavy_clients import HeavyClients
 from kvorum.thrift.intake import Intake
+from kvorum.thrift.load.meter import Meter
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.rules import UNKNOWN_METHOD, Method
 
@@ -100,6 +101,7 @@ class Edge:
         self.aside: Aside | None = None
         """There while this node has stepped aside."""
         self.contenders = Contenders()
+        self.meter = Meter(self.access.user_of, clock, draw, self.call_later)
         self.audit = Audit()
         self.denials: dict[str, int] = {}
         """Answers to wrong tokens that are on their way, by address."""

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+from typing import TYPE_CHECKING, Final
+
 from kvorum import __version__
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import Consistency
@@ -12,6 +15,12 @@ from kvorum.thrift.adapter.permissions import ForAdministrators, ForClients, For
 from kvorum.thrift.adapter.validation import checked_family, refuse
 from kvorum.thrift.protocol.codec import Request, encode_reply, payload
 from kvorum.thrift.protocol.replies import witness_reply
+
+if TYPE_CHECKING:
+    from kvorum.thrift.adapter.call import Owner
+
+NAME_BYTES_MAX: Final = 64
+"""Of a client's program, and of its host. The rest is cut off."""
 
 
 class PingCall(ForEverybody, Call, method="ping"):
@@ -137,12 +146,35 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         status["store_full"] = edge.store_full() if edge.store_full else None
         status["has_spare_room"] = edge.spare_room.is_offered
         status["is_anonymous"] = not self.connection.caller.proofs
+        _note_name(self.connection, request)
         if request.gives_way:
             edge.spare_room.add(self.connection)
         self.connection.pipeline.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
             status = {**status, "overview": edge.overview(self.connection.caller.rights)}
         self.answer(**{"server_version": __version__, "cluster_version": edge.state.cluster_version, **status})
+
+
+def _note_name(connection: Owner, greeting: Request) -> None:
+    """The first name of a connection stays."""
+    caller = connection.caller
+    if not (caller.program or caller.host):
+        caller.program, caller.host = greeting.program[:NAME_BYTES_MAX], greeting.host[:NAME_BYTES_MAX]
+
+
+class LoadCall(ForAdministrators, Call, method="getLoad"):
+    """getLoad: who has loaded this node since the looker's previous call, and with which keys."""
+
+    __slots__ = ()
+
+    def handle(self, request: Request) -> None:
+        """Ask the meter. An outvoted node may be wrong about who is an administrator."""
+        edge = self.connection.edge
+        if (refusal := edge.routing.barred()) is not None:
+            self.fail(refusal)
+            return
+        load = edge.meter.fetch(request.look_id, request.prefix or b"", is_last=bool(request.is_last))
+        self.answer(load=json.dumps(load, default=bytes.hex))
 
 
 class WitnessCall(ForEverybody, Call, method="witness"):

@@ -66,7 +66,7 @@ class SharedWatches:
         """Go on with a call whose turn has come. Its place in the order of replies gets no bytes."""
         if (former := self.calls.get(asked.watch_id)) is not None:
             former.end()
-        call = _SharedCall(asked, self)
+        call = asked.hand_on(_SharedCall, self)
         refusal, self._next_refusal = self._next_refusal, None
         if refusal is None and not self._edge.watchers.shared_memory.take(call.weight):
             self._edge.watchers.lacks_memory("calls")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WATCH_RANGES_MAX
@@ -17,7 +17,7 @@ from kvorum.thrift.protocol.codec import OVERSIZED, Request
 from kvorum.thrift.protocol.replies import WATCH_TEMPLATE, ending
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from kvorum.core.ids import Index, Term
     from kvorum.security.rights import Rights
@@ -41,6 +41,8 @@ FIRST_STEP_BYTES: Final = 16 * 1024
 
 STEP_EVENTS: Final = 64
 """Events of one step, most of which need a look into the store: half a millisecond."""
+
+Successor = TypeVar("Successor")
 
 _NO_STEPS: Final[Iterator[float]] = iter(())
 
@@ -152,6 +154,10 @@ class WatchCall(ReadCall, method="watch"):
             self._begin()
         else:
             self.connection.shared_watches().take(self)
+
+    def hand_on(self, kind: Callable[[WatchCall, Any], Successor], group: object) -> Successor:
+        """Make the call that goes on for this one among the connection's shared watches."""
+        return kind(self, group)
 
     def _begin(self) -> None:
         edge = self.connection.edge

@@ -47,21 +47,32 @@ class LongList:
         """``data`` begins with the first element."""
         self._kind = kind
         self._data = data
-        self._count = count
+        self.count = count
+        self.size = len(data)
+        """Its bytes, with the rest of the message."""
+
+    def first(self) -> list[Request]:
+        """Decode as many elements as one step does."""
+        steps = LongList(self._kind, self._data, min(self.count, STEP_ITEMS)).read()
+        try:
+            while True:
+                next(steps)
+        except StopIteration as end:
+            return list(end.value)
 
     def read(self) -> Generator[None, None, list[Request]]:
         """Decode it; yields where others may be served."""
         found: list[Request] = []
         at, bulk = 0, BULK_READERS.get(self._kind.__name__)
         while bulk is not None:
-            structs, at = bulk.read(self._data, at, min(STEP_ITEMS, self._count - len(found)))
+            structs, at = bulk.read(self._data, at, min(STEP_ITEMS, self.count - len(found)))
             found += structs
             if len(structs) < STEP_ITEMS:
                 break
             yield
         reader = _binary_protocol(TCyMemoryBuffer(self._data[at:]), decode_response=False)
-        for start in range(len(found), self._count, STEP_ITEMS):
-            elements = [self._kind() for _ in range(min(STEP_ITEMS, self._count - start))]
+        for start in range(len(found), self.count, STEP_ITEMS):
+            elements = [self._kind() for _ in range(min(STEP_ITEMS, self.count - start))]
             for element in elements:
                 reader.read_struct(element)
             found += _as_tuples(self._kind, elements)

@@ -4,34 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.cache.caches import Caches
-from kvorum.cache.requests import FIRST_WRITE, Reply
 from kvorum.security.accounts import Account, Grant
 from kvorum.thrift.protocol import codec, replies
 from kvorum_idl.cache import KEYS_MAX, VALUE_BYTES_MAX
-from tests.support.edge_calls import close
+from tests.support.edge_calls import CacheWithoutQuorum, close
 from tests.unit.thrift.conftest import message
-
-
-class CacheWithoutQuorum:
-    """The real entries. A write is answered at once, or when the test says so."""
-
-    def __init__(self):
-        self.caches, self.held = Caches(10**7), None
-
-    def get_at_once(self, name, keys):
-        return self.caches.get(name, keys, 0)
-
-    def ask(self, request, pending, _deadline):
-        if request.kind < FIRST_WRITE:
-            pending.replied(self.caches.read(request, 0))
-            return
-        outcome = self.caches.write(request, 0)
-        answer = pending.replied if isinstance(outcome, Reply) else pending.refused
-        if self.held is None:
-            answer(outcome)
-        else:
-            self.held.append(lambda: answer(outcome))
 
 
 @pytest.fixture(autouse=True)

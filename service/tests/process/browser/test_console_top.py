@@ -1,0 +1,58 @@
+"""The view Top."""
+
+import contextlib
+import threading
+
+import kvorum
+from tests.process.browser.tab import expect
+
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+@contextlib.contextmanager
+def conflicts(nodes, root):
+    """A program of the user shop loses each first attempt to a rival."""
+    is_over = threading.Event()
+
+    def sell(db):
+        runs = []
+
+        def attempt(tr):
+            tr.set("sold", tr.get(MARKUP, 0))
+            if not runs:
+                runs.append(root.increment(("shop", MARKUP)))
+
+        db.run(attempt)
+
+    def work():
+        with kvorum.connect(f"{nodes.url}/shop?timeout=60&token_file={nodes.directory}/shop") as db:
+            while not is_over.wait(0.1):
+                sell(db)
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield
+    finally:
+        is_over.set()
+        thread.join()
+
+
+def test_administrator_sees_clients_keys_and_conflicts(ops, nodes, root):
+    """Markup in a key stays text."""
+    with conflicts(nodes, root):
+        ops.follow("Top")
+        expect(ops.cell("shop · ", "Busiest keys")).to_contain_text(MARKUP)
+        ops.inspect("top")
+        ops.button("Conflicts").click()
+        expect(ops.cell(MARKUP, "Mostly by")).to_contain_text("shop · ")
+        expect(ops.rows).to_have_count(1)
+        ops.inspect("top-conflicts")
+    expect(ops.main.locator("img")).to_have_count(0)
+
+
+def test_other_users_see_no_load(visitor):
+    """Keys are data."""
+    visitor.log_in("shop")
+    visitor.follow("Top")
+    visitor.shows("this is for administrators")
