@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client._calls.batches import PAGE_KEYS, commit, operation
 from kvorum_client._calls.watch import watch_request
-from kvorum_client._transactions.transaction import means_unknown_family, takes_one_request
-from kvorum_client.errors import InvalidRequestError, NotOfferedError
+from kvorum_client._transactions.transaction import means_unknown_family
+from kvorum_client.errors import InvalidRequestError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
 
 if TYPE_CHECKING:
@@ -27,7 +27,7 @@ class Inspector:
         self._caller = client.caller
 
     async def overview(self, endpoint: str | None = None) -> tuple[NodeStatus, dict[str, Any]]:
-        """What a node says of itself, by default the first; before 0.3.0 the second part is empty."""
+        """What a node says of itself, by default the first."""
         endpoint, timeout_s = endpoint or self.client.endpoints[0], self._caller.settings.status_timeout_s
         reply = await self._caller.call_node(endpoint, "getStatus", {"with_overview": True}, timeout_s)
         return node_status(endpoint, reply), json.loads(reply.overview or "{}")
@@ -52,13 +52,10 @@ class Inspector:
         """
         Commit the writes of a transaction that has read nothing, in one request; returns whether that was done.
 
-        The condition is that keys have the ``expected`` values, where None is a missing key. If the cluster is not
-        known to check conditions, nothing is sent.
+        The condition is that keys have the ``expected`` values, where None is a missing key.
         """
         writes = transaction.operations
         transaction.cancel()
-        if not takes_one_request(self._caller):
-            return False
         conditions = [
             operation("IF_ABSENT" if value is None else "IF_EQUAL", key, value, self.family)
             for key, value in expected.items()
@@ -110,11 +107,7 @@ class Inspector:
         return list((await self._sizes("getMany", keys=list(keys[:PAGE_KEYS]))).sizes)
 
     async def _sizes(self, method: str, **fields: object) -> Any:
-        reply = await self._caller.call(method, {**fields, "column_family": self.family, "with_sizes": True})
-        if reply.sizes is None:
-            text = "the sizes of keys need nodes of release 0.8.0 or later; upgrade all members"
-            raise NotOfferedError(text)
-        return reply
+        return await self._caller.call(method, {**fields, "column_family": self.family, "with_sizes": True})
 
     async def value(self, key: bytes, version: int) -> bytes | None:
         """What a key held at a version."""
