@@ -171,9 +171,8 @@ $(CELERY)/source/.ready: $(CELERY)/.ready
 	@sed -i 's/ret = inspect.scheduled()/sleep(1); &/' $(@D)/t/integration/test_inspect.py
 	@touch $@
 
-# RELEASE is by default the last one, and PRODUCT the commit HEAD. TESTS are paths or tests of that release.
-old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) $(DJANGO)/source/.ready $(CELERY)/.ready ## run a release's guides and public tests against HEAD; RELEASE=0.6.0
-	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(if $(RELEASE),--release=$(RELEASE)) $(if $(PRODUCT),--product=$(PRODUCT)) $(TESTS)
+old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) $(CELERY)/.ready ## run the previous release's guides against HEAD
+	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(TESTS)
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
