@@ -110,15 +110,15 @@ class NodeStatus(_Marked):
     server_version: str
     uptime_seconds: int
     cluster_id: str | None = None
-    """The id of the node's cluster; empty while the node belongs to none, and None from releases before 0.3.0."""
+    """The id of the node's cluster; empty while the node belongs to none."""
     cluster_version: int = 0
-    """The feature level that all members support, as this node has applied it; 0 from releases before 0.3.0."""
+    """The feature level that all members support, as this node has applied it."""
     sickness: str | None = None
     """Why the node is sick: ``disk``, ``full``, ``store``, ``cpu``, ``network`` or ``damaged``."""
     aside: bool = False
     """Whether the node has stepped aside: it is sick, and leaves its work to a healthy majority."""
     store_full: str | None = None
-    """The limit that the node's store has reached: ``quota`` or ``disk``. None from releases before 0.9.0."""
+    """The limit that the node's store has reached: ``quota`` or ``disk``."""
 
 
 def node_status(endpoint: str, reply: Any) -> NodeStatus:

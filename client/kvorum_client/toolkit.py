@@ -18,7 +18,8 @@ from kvorum_client._calls.watch import WAIT_S as WATCH_WAIT_S
 from kvorum_client._transactions.transaction import WATCH_RANGES_MAX
 from kvorum_client.database import isolation
 from kvorum_client.database.bridge import Bridge
-from kvorum_client.database.locks.aio import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database.locks.aio import ELECTION, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database.locks.place import LOCKS
 from kvorum_client.database.opening.embedded import never_own
 from kvorum_client.database.opening.url import parse
 from kvorum_client.database.transactions.pending import noted_step

@@ -23,6 +23,8 @@ from tests.support.idle_clock import idle_clock
 settings.register_profile("client", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("client")
 
+WATCH_CALL = b"\x80\x01\0\x01\0\0\0\x05watch"
+
 
 class DropConnection(Exception):  # noqa: N818 - an order to the fake
     """Raised by a script: close the connection without a reply."""
@@ -78,7 +80,7 @@ class ScriptedNode:
             return
         self.connections.add(writer)
         self._serving.add(asyncio.current_task())
-        scanner, buffer = MessageScanner(), bytearray()
+        scanner, buffer, watches = MessageScanner(), bytearray(), []
         try:
             while data := await reader.read(65536):
                 buffer += data
@@ -87,17 +89,29 @@ class ScriptedNode:
                 while end := scanner.find_end(buffer, 0):
                     message = bytes(buffer[:end])
                     del buffer[:end]
-                    await self._answer(message, writer)
+                    if message.startswith(WATCH_CALL):
+                        watches.append(asyncio.create_task(self._answer_watch(message, writer)))
+                    else:
+                        await self._answer(message, writer)
         except (ConnectionError, DropConnection):
             writer.transport.abort()
         except asyncio.CancelledError:
             writer.transport.abort()
         finally:
+            for watch in watches:
+                watch.cancel()
             self.connections.discard(writer)
             self._serving.discard(asyncio.current_task())
             writer.close()
             with contextlib.suppress(ConnectionError):
                 await writer.wait_closed()
+
+    async def _answer_watch(self, message: bytes, writer: asyncio.StreamWriter) -> None:
+        """A watch that waits holds up no other call of its connection."""
+        try:
+            await self._answer(message, writer)
+        except (ConnectionError, DropConnection):
+            writer.transport.abort()
 
     async def _answer(self, message: bytes, writer: asyncio.StreamWriter) -> None:
         protocol = TCyBinaryProtocol(TCyMemoryBuffer(message, len(message)))
@@ -187,6 +201,14 @@ class VersionedStore:
             {"next_key": keys[len(shown)]} if more else {}
         )
 
+    def get_newest(self, request: Any) -> dict[str, Any]:
+        request.read_version = self.version
+        return self.get(request) | {"read_version": self.version}
+
+    def get_newest_range(self, request: Any) -> dict[str, Any]:
+        request.read_version = self.version
+        return self.get_range(request) | {"read_version": self.version}
+
     def commit(self, request: Any) -> dict[str, Any]:
         self.commits.append(request)
         spans = [("default", key, key + b"\x00") for key in request.read_conflict_keys]
@@ -227,6 +249,7 @@ def leader_status(node_id: int, endpoint: str, *, role: str = "leader", term: in
         "leader_endpoint": endpoint,
         "members": [],
         "server_version": "test",
+        "cluster_id": "0a" * 16,
     }
 
 
@@ -274,6 +297,8 @@ def store(nodes):
     """The leader's state."""
     made = VersionedStore()
     nodes[0].on("getReadVersion", made.read_version)
+    nodes[0].on("get", made.get_newest)
+    nodes[0].on("getRange", made.get_newest_range)
     nodes[0].on("snapshotGet", made.get)
     nodes[0].on("snapshotGetRange", made.get_range)
     nodes[0].on("atomicCommit", made.commit)

@@ -322,11 +322,11 @@ GB = 10**9
         ({"bytes": 900, "quota_bytes": 0, "free_bytes": 100}, math.inf, 0, 500),  # only the headroom is left
         ({"bytes": 100, "quota_bytes": GB, "free_bytes": 900}, math.inf, 600, 500),  # a quota beyond the volume
         ({"bytes": 100, "quota_bytes": 0, "free_bytes": 900}, 100, 600, 500),  # the volume has grown since
-        ({"bytes": 600, "quota_bytes": 1000}, math.inf, 400, 1000),  # nodes before 0.7.0
+        ({"bytes": 600, "quota_bytes": 1000}, math.inf, 400, 1000),
         ({"bytes": 600, "quota_bytes": 0}, math.inf, math.inf, math.inf),
         ({"bytes": 600, "quota_bytes": 0}, 800, 200, 800),
         ({"bytes": 0, "quota_bytes": 0, "free_bytes": 0}, math.inf, math.inf, math.inf),  # nothing is measured yet
-        ({}, math.inf, math.inf, math.inf),  # nodes before 0.3.0
+        ({}, math.inf, math.inf, math.inf),  # without a login
     ],
 )
 def test_the_guess_at_free_space(figures, refused_at, free, capacity):

@@ -40,7 +40,6 @@ def name_members(nodes, names):
     members = [kvorum_idl.MemberInfo(node_id=n, kv_endpoint=name, voter=True) for n, name in enumerate(names)]
     for node in nodes:
         node.on("getStatus", node.scripts["getStatus"] | {"members": members, "leader_endpoint": names[0]})
-        node.scripts["getStatus"]["cluster_id"] = "0a" * 16
 
 
 @pytest.fixture
@@ -216,7 +215,6 @@ async def test_dropped_watch_needs_one_more_handshake(nodes):
     """A watch loses nothing by waiting for its address."""
     service = Service(nodes)
     for node in nodes:
-        node.scripts["getStatus"]["shares_watches"] = True
         node.on("watch", lambda _: asyncio.sleep(1, OK | {"events": [], "resume_version": 1}))
     async with KvorumClient(["service:1"], connector=service.connect) as client, client.watch(from_version=1) as watch:
         waiting = asyncio.ensure_future(anext(watch))

@@ -9,7 +9,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, OutcomeUnknownError
-from kvorum_client._connections.pool import connect_tcp
+from kvorum_client._connections.dialling import connect_tcp
 
 OK = {"success": True}
 
@@ -173,7 +173,7 @@ async def test_watches_leave_a_frozen_node_without_any_other_call(cluster):
         assert now() - began < 2
 
 
-async def test_idle_watches_share_one_question_in_three_seconds_to_each_node(cluster):
+async def test_idle_watches_share_one_question_in_three_seconds(cluster):
     """They stay where they are, however long nothing changes."""
     async with cluster.client() as client:
         events = asyncio.gather(*(anext(client.watch(from_version=1)) for _ in range(30)))
@@ -181,7 +181,7 @@ async def test_idle_watches_share_one_question_in_three_seconds_to_each_node(clu
         before = cluster.count("getStatus")
         await asyncio.sleep(6)
 
-        assert cluster.count("getStatus") - before == 3 * 2
+        assert cluster.count("getStatus") - before == 2
         assert cluster.count("watch") == 30
         cluster.changed.set()
         await events

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 import kvorum_idl
-from kvorum_client import KvorumClient, Member, NodeStatus, Token, UnavailableError
+from kvorum_client import KvorumClient, NodeStatus, Token, UnavailableError
 from kvorum_client._nodes.identity import Identity
 
 OURS, OTHER = "0a" * 16, "0b" * 16
@@ -100,53 +100,11 @@ async def test_cluster_restored_at_the_given_address_is_followed_and_the_old_one
     assert written == [[b"before"], [b"after"]]
 
 
-THREE = ("localhost:9090", "localhost:9091", "localhost:9092")
-BORN = 1_800_000_000_000_000
-"""Where the versions of a cluster of 0.2.0 begin."""
-
-
-def status(endpoint, commit_index, *, members=THREE, node_id=0, term=3, cluster_id=None):
-    listed = tuple(Member(number, each, None, True, 0) for number, each in enumerate(members))
-    return NodeStatus(endpoint, node_id, "follower", term, None, None, commit_index, 0, 0, listed, "", 1, cluster_id)
-
-
-@pytest.mark.parametrize(
-    ("given", "found", "used"),
-    [
-        (status("tunnel:1", BORN), status(THREE[1], BORN + 5000, node_id=1), True),
-        (status("tunnel:1", BORN), status(THREE[1], BORN + 10**11, node_id=1), False),
-        (status("tunnel:1", BORN), status(THREE[1], BORN - 10**11, node_id=1), False),
-        (status("tunnel:1", BORN), status(THREE[1], 500, node_id=1), False),
-        (status("tunnel:1", BORN, members=THREE[:1]), status(THREE[0], BORN, members=THREE[:1]), True),
-        (status("tunnel:1", BORN, cluster_id=OURS), status(THREE[1], BORN, node_id=1), True),
-        (status("tunnel:1", BORN), status(THREE[1], BORN, node_id=1, cluster_id=OURS), True),
-        (status("tunnel:1", BORN, cluster_id=OURS), status(THREE[1], 1, term=1, cluster_id=OURS), True),
-        (status("tunnel:1", 500), status(THREE[1], 600, node_id=1), True),
-        (status("tunnel:1", 500), status(THREE[1], 400, node_id=1), False),
-        (status("tunnel:1", 500), status(THREE[1], 600, node_id=1, term=2), False),
-        (status("tunnel:1", 500), status(THREE[0], 600, members=THREE[:1]), False),
-        (status("tunnel:1", 500, members=THREE[:1]), status(THREE[0], 600, members=THREE[:1]), False),
-        (status("tunnel:1", 0, cluster_id=""), status(THREE[1], BORN, cluster_id=OURS), False),
-    ],
-)
-def test_node_without_a_cluster_id_is_judged_by_its_log_and_members(given, found, used):
-    """Releases 0.1.0 and 0.2.0 report none; they also meet newer nodes during an upgrade."""
-    identity = Identity()
-    identity.learn(given, 0.0)
-
-    assert used == (not identity.objection(found, 1.0))
-
-
 def test_only_another_cluster_at_a_given_address_is_a_change():
-    """Not an upgrade, a lagging node, or one that has lost its disk; a restore is, also of an old release."""
+    """A node that has lost its disk is none; a restore is."""
     identity = Identity()
     said = [
-        status("a:1", BORN),
-        status("b:1", BORN - 5000),
-        status("a:1", BORN + 10**11),
-        status("a:1", BORN + 10**11, cluster_id=OURS),
-        status("b:1", 0, cluster_id=""),
-        status("a:1", BORN + 10**11, cluster_id=OTHER),
+        NodeStatus("a:1", 0, "follower", 3, None, None, 9, 0, 0, (), "", 1, each) for each in (OURS, "", OURS, OTHER)
     ]
 
-    assert [identity.learn(each, 0.0) for each in said] == [False, False, True, False, False, True]
+    assert [identity.learn(each) for each in said] == [False, False, False, True]

@@ -83,7 +83,7 @@ async def test_run_failed_read_that_was_caught_begins_again(client, store, nodes
     """The counter does not begin anew because somebody took a failure for an absent key."""
     store.put(COUNTER, b"41")
     too_old = {"value": b"", "found": False, "error": "too old", "error_code": "TRANSACTION_TOO_OLD"}
-    nodes[0].on("snapshotGet", [too_old, store.get])
+    nodes[0].on("get", [too_old, store.get_newest])
 
     async def careless(transaction):
         try:
@@ -99,7 +99,7 @@ async def test_run_failed_read_that_was_caught_begins_again(client, store, nodes
 
 async def test_commit_after_a_failed_read_raises_its_error(client, store, nodes):
     """Also without writes, for the result may rest on it; and nothing is sent."""
-    nodes[0].on("snapshotGet", {"value": b"", "found": False, "error": "gone", "error_code": "TRANSACTION_TOO_OLD"})
+    nodes[0].on("get", {"value": b"", "found": False, "error": "gone", "error_code": "TRANSACTION_TOO_OLD"})
     for write in (True, False):
         transaction = client.transaction()
         with pytest.raises(TransactionTooOldError) as caught:
@@ -198,14 +198,15 @@ async def test_commit_waits_for_reads_under_way_and_depends_on_them(client, stor
     answer = asyncio.Event()
 
     async def late(request):
+        reply = store.get_newest(request)
         await answer.wait()
-        return store.get(request)
+        return reply
 
-    nodes[0].on("snapshotGet", late)
+    nodes[0].on("get", late)
     transaction = client.transaction()
     transaction.set(b"k", b"v")
     read = asyncio.create_task(transaction.get(b"seen"))
-    while not nodes[0].count("snapshotGet"):
+    while not nodes[0].count("get"):
         await asyncio.sleep(0)
     commit = asyncio.create_task(transaction.commit())
     await asyncio.sleep(0)

@@ -10,7 +10,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, OutcomeUnknownError, UnavailableError
-from kvorum_client._base.retry import Backoff
+from kvorum_client._base.times import Backoff
 from kvorum_client._monitor import waiting
 from kvorum_client._nodes.survey import Survey
 from tests.support.waiting import eventually

@@ -9,7 +9,6 @@ from random import Random
 import pytest
 
 from kvorum_client import Member, NodeStatus
-from kvorum_client._calls.fence import FENCES
 from kvorum_client._nodes.address import REDIALS_MAX, Address, Lateness
 from kvorum_client._nodes.topology import Fault, Topology, Use
 
@@ -223,13 +222,11 @@ def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes)
 
 
 @pytest.mark.parametrize(
-    ("now", "calls", "cluster_version", "asks"),
-    [(10, 5, FENCES, False), (10, 6, FENCES, True), (60, 0, FENCES, True), (10, 0, FENCES - 1, True)],
-    ids=["idle", "at work", "after a minute", "before an upgrade"],
+    ("now", "calls", "asks"), [(10, 5, False), (10, 6, True), (60, 0, True)], ids=["idle", "at work", "after a minute"]
 )
-def test_idle_program_goes_without_most_rounds(now, calls, cluster_version, asks):
+def test_idle_program_goes_without_most_rounds(now, calls, asks):
     """Its calls go on trusting the leader, and one node tells it the members."""
-    topology = calm(statuses=[said(n, cluster_version=cluster_version) for n in range(3)])
+    topology = calm(statuses=[said(n) for n in range(3)])
     topology.addresses[A].replies = calls
     topology.catch_up(now)
     topology.keep_up(now)
@@ -308,7 +305,7 @@ def test_client_that_was_given_nodes_asks_one_for_the_members(given, answering, 
 
 def test_call_through_a_service_asks_for_the_members_once():
     """The address may be another name of a node."""
-    status = said(0, SERVICE, cluster_version=FENCES)
+    status = said(0, SERVICE)
     topology = calm([SERVICE], [status])
     topology.keep_up(20)
     assert step(topology, 20) == [SERVICE]
@@ -336,7 +333,7 @@ def test_watch_that_wants_the_leader_moves_to_each_leader_once(placed_for, node_
 @pytest.mark.parametrize(("now", "is_lost", "looks"), [(10, False, False), (10, True, True), (12, False, True)])
 def test_silence_of_an_overloaded_cluster_is_borne_for_a_while(now, is_lost, looks):
     """A broken connection still begins a round at once."""
-    topology = calm(statuses=[said(n, cluster_version=FENCES) for n in range(3)])
+    topology = calm(statuses=[said(n) for n in range(3)])
     topology.overloaded(12)
     if is_lost:
         topology.refused(A)

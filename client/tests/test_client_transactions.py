@@ -43,7 +43,7 @@ async def test_atomic_operation_is_read_at_once_and_read_first_only_then(client,
     assert [("ADD", b"\x0a\x00"), ("ADD", b"\xff" * 8)] == [
         (each.type, each.value) for each in store.commits[0].operations
     ]
-    assert nodes[0].count("snapshotGet") == 0
+    assert nodes[0].count("get") == 0
 
     store.put(b"n", (250).to_bytes(2, "little"))
     transaction = client.transaction()
@@ -67,7 +67,7 @@ async def test_cleared_range_is_empty_at_once_but_for_what_is_written_behind_it(
 
     assert [None, None, b"3"] == [await transaction.get(key) for key in (b"b", b"bb", b"c")]
     assert [(b"c", b"3")] == await transaction.get_range(b"b", b"z")
-    assert nodes[0].count("snapshotGetRange") == nodes[0].count("snapshotGet") == 0
+    assert nodes[0].count("getRange") == nodes[0].count("get") == 0
     assert [(b"a", b"1"), (b"c", b"3")] == await transaction.get_range()
     await transaction.commit()
     assert ("CLEAR_RANGE", b"b", b"") == tuple(

@@ -21,6 +21,7 @@ from kvorum_client import (
     WatchEvent,
     WatchRange,
 )
+from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client._calls import watch
 from tests.support.garbage import collect_garbage
 from tests.support.waiting import eventually
@@ -319,6 +320,7 @@ async def test_watch_finds_the_cluster_after_all_nodes_it_was_given_are_replaced
     later = make_node()
     await later.start()
     later.on("watch", changes.serve)
+    later.on("getStatus", status_of(9, later.endpoint))
     try:
         async with everybody.watch(b"k") as events:
             members = [kvorum_idl.MemberInfo(node_id=9, kv_endpoint=later.endpoint, voter=True)]
@@ -380,7 +382,7 @@ async def test_calls_keep_no_context_that_keeps_their_watch(nodes, changes, ever
 def test_end_of_a_prefix_is_the_next_key_that_does_not_begin_with_it() -> None:
     """Where there is none, the range has no end."""
     assert [b"b", b"a\x01", b"b", None, None] == [
-        watch.end_of_prefix(prefix) for prefix in (b"a", b"a\x00", b"a\xff\xff", b"\xff", b"")
+        end_of_prefix(prefix) for prefix in (b"a", b"a\x00", b"a\xff\xff", b"\xff", b"")
     ]
 
 

@@ -6,7 +6,7 @@ import django
 import pytest
 from django.conf import settings
 
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from tests.support.forked_nodes import forked_nodes
 from tests.support.patience import PatientCluster
 

@@ -13,7 +13,7 @@ from limits.storage import storage_from_string
 import kvorum
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
 from kvorum.testing import wait_for
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends.django import KvorumCache, SessionStore
 
 IGNORING = {"OPTIONS": {"IGNORE_EXCEPTIONS": True}}

@@ -7,7 +7,8 @@ from langgraph.checkpoint.base import empty_checkpoint
 from limits.storage import storage_from_string
 
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
-from kvorum_client.backends.connection import _databases, open_urls, shared_database
+from kvorum_client._sharing.databases import _databases
+from kvorum_client.backends.connection import open_urls, shared_database
 from kvorum_client.backends.django import KvorumCache
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver

@@ -13,7 +13,8 @@ from limits.storage import storage_from_string
 import kvorum
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
 from kvorum.testing import LocalCluster, wait_for
-from kvorum_client.backends.connection import _databases, shared_database
+from kvorum_client._sharing.databases import _databases
+from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.django import KvorumCache
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver

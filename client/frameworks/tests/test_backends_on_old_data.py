@@ -10,7 +10,7 @@ from django.test import override_settings
 from langgraph.types import Command
 
 import kvorum
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends.django import KvorumCache, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from tests.releases import backends, caches

@@ -15,8 +15,8 @@ import pytest
 from django.test import override_settings
 from limits.storage import SCHEMES
 
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends.cache import CacheStats
-from kvorum_client.backends.connection import _databases
 from kvorum_client.backends.django import KvorumCache, LockError, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver

@@ -18,7 +18,8 @@ from django.http import HttpResponse
 from django.test import RequestFactory, override_settings
 
 import kvorum
-from kvorum_client.backends.connection import _databases, shared_database
+from kvorum_client._sharing.databases import _databases
+from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.django import KvorumCache, SessionStore
 
 CHANCE = random.Random(1)

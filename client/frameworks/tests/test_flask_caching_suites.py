@@ -13,7 +13,7 @@ import flask
 import flask_caching
 import pytest
 
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends.flask import KvorumCache
 from tests.support.markdown import code
 

@@ -18,7 +18,7 @@ import kvorum
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.langgraph import KvorumSaver
-from kvorum_client.database.locks.aio import LOCKS
+from kvorum_client.database.locks.place import LOCKS
 
 CHANCE = random.Random(1)
 THREAD = {"configurable": {"thread_id": "chat"}}

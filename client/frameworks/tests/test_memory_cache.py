@@ -9,7 +9,8 @@ from django.core.exceptions import ImproperlyConfigured
 from django.test import override_settings
 
 import kvorum
-from kvorum_client.backends.connection import _databases, in_memory
+from kvorum_client._sharing.databases import _databases
+from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache
 from kvorum_client.backends.flask import KvorumCache as FlaskCache
 

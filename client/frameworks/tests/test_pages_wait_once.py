@@ -19,8 +19,9 @@ from django.urls import path
 import kvorum
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
 from kvorum.testing import find_free_ports
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends import breaker
-from kvorum_client.backends.connection import _databases, in_memory
+from kvorum_client.backends.connection import in_memory
 from kvorum_client.backends.django import KvorumCache
 
 WAITS, FAILS_AT_ONCE = "waits", "fails at once"

@@ -9,8 +9,8 @@ from django.test import override_settings
 
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
+from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends._caches.durable import entries
-from kvorum_client.backends.connection import _databases
 from kvorum_client.backends.django import KvorumCache as DjangoCache
 from kvorum_client.backends.flask import KvorumCache
 from kvorum_client.backends.values import COMMIT_VALUES

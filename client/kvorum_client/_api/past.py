@@ -123,10 +123,7 @@ class Past:
         return await self._call("getMany", fields | when)
 
     async def _ttls_then(self, keys: list[bytes]) -> dict[bytes, float | None]:
-        try:
-            reply = await self._look_up(keys, read_version=self._version)
-        except InvalidRequestError:  # a node of 0.3.0
-            return dict.fromkeys(keys, UNKNOWN)
+        reply = await self._look_up(keys, read_version=self._version)
         return dict(zip(keys, map(_ttl_s, reply.results), strict=True))
 
     async def _ttls_now(self, keys: list[bytes]) -> dict[bytes, float | None]:

@@ -11,7 +11,6 @@ from typing import Final
 from kvorum_client._base.arguments import check_seconds
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._base.inline import here
-from kvorum_client._base.times import Backoff as Backoff  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client.errors import (
     ConflictError,
     FutureVersionError,

@@ -17,7 +17,7 @@ from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._calls.cache_templates import Get, Write, Written
 from kvorum_client._calls.calls import Sent, TrackedWrite
 from kvorum_client._calls.sessions import Sessions
-from kvorum_client.errors import NotOfferedError, OutcomeUnknownError, UnavailableError
+from kvorum_client.errors import OutcomeUnknownError, UnavailableError
 from kvorum_idl.cache import ABANDONED_MAX, EPOCH_S_MIN, EPOCHS_APART
 
 if TYPE_CHECKING:
@@ -43,7 +43,6 @@ _WITNESSED: Final = frozenset({"SET", "DELETE"})
 """For these, the leader takes the client's witnesses instead of its own round."""
 _FORGOTTEN: Final = "this write to the cache took so long that the leader may have done it, and forgotten that"
 _STRICT_LEVELS: Final = frozenset({"read_index", "linearizable", "strong"})
-_NEEDS_UPGRADE: Final = "this node has no memory cache: upgrade all nodes to kvorum 0.8.0, or use the durable cache"
 
 
 def _is_in_doubt(write: TrackedWrite) -> bool:
@@ -199,12 +198,7 @@ class CacheCalls:
     async def _call(self, method: str, fields: dict[str, object], **options: bool) -> Any:
         if not self._caller.nodes.topology.wants_leader and not _is_in_finalizer():
             await on_loop(self._seek_leader())
-        try:
-            return await self._caller.call(method, fields, **options)
-        except Exception as problem:
-            if isinstance(problem, NotOfferedError) or isinstance(problem.__cause__, NotOfferedError):
-                raise NotOfferedError(_NEEDS_UPGRADE) from problem
-            raise
+        return await self._caller.call(method, fields, **options)
 
     async def _seek_leader(self) -> None:
         """A follower forwards each call, so the leader's own address is worth a connection."""

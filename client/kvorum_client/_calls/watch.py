@@ -13,11 +13,9 @@ from contextlib import ExitStack, suppress
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base import times
-from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.points import version_of
-from kvorum_client._calls.read_ahead import Backlog as Backlog  # noqa: PLC0414 - 0.10.0 had it here
 from kvorum_client._calls.read_ahead import ReadAhead
 from kvorum_client._connections.wire import struct_type
 from kvorum_client.errors import (
@@ -204,8 +202,6 @@ class WatchCalls:
         self.loop = steady(asyncio.get_running_loop())
         self.history = caller.history_of(from_version)
         """A point that the store's history must contain; empty if none is known."""
-        self.is_checked = False
-        """Whether the node that sent the latest reply checks such points. Releases before 0.8.0 don't."""
         self.endpoint = ""
         """The node that was asked last."""
         self.reply: asyncio.Future[Any] | None = None
@@ -284,9 +280,7 @@ class WatchCalls:
         self.reply, self.wanted_at = None, math.inf
         events = [event for event in answer.events if event.version > self.position]
         self.position = max(answer.resume_version, self.position)
-        self.is_checked = answer.history is not None
-        if self.is_checked:
-            self.history = answer.history
+        self.history = answer.history or self.history
         self._caller.news += bool(events)
         if events:
             self._note_change()

@@ -332,7 +332,6 @@ class Dialler:
             return "it has no spare room"
         status = node_status(self._address.endpoint, greeting.result())
         connection.applied_index, connection.node_id = status.applied_index, status.node_id
-        connection.shares_watches = bool(greeting.result().shares_watches)
         objection = self._monitor.greeted(status)
         connection.greeted = not objection
         if not objection:

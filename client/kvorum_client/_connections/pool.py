@@ -17,11 +17,9 @@ from typing import TYPE_CHECKING, Protocol, cast
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client._base.retry import Deadline
-from kvorum_client._base.times import LATENCY_CALLS as LATENCY_CALLS  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._base.times import SUSPECT_S, USUAL_REPLY_S
 from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import Dialler
-from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._connections.line import Lines
 from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError

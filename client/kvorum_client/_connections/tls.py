@@ -8,7 +8,6 @@ for the name or address by which the node was called.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import ssl
 import weakref
@@ -149,7 +148,7 @@ def connect_tls(tls: Tls) -> Connector:
             raise OSError(explain(problem, host, tls.ca_file)) from problem
         if isinstance(protocol, Connection):
             protocol.certificate, protocol.certificate_stamp = tls.cert_file, stamp
-            protocol.refusal = lambda problem: tls._refusal(problem) or _silent_refusal(tls)  # noqa: SLF001 - of this module
+            protocol.refusal = tls._refusal  # noqa: SLF001 - of this module
         return transport, protocol
 
     return connect
@@ -157,27 +156,6 @@ def connect_tls(tls: Tls) -> Connector:
 
 def _contents(tls: Tls) -> tuple[bytes, ...]:
     return tuple(Path(file).read_bytes() for file in (tls.ca_file, tls.cert_file, tls.key_file) if file is not None)
-
-
-def _silent_refusal(tls: Tls) -> str | None:
-    """Nodes before 0.6.0 hang up without an alert. So the client checks its certificate as a node would."""
-    if tls.cert_file is None or tls.ca_file is None:
-        return None
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    try:
-        showing, checking = tls.context(), tls._filled(_new_context(ssl.PROTOCOL_TLS_SERVER))  # noqa: SLF001 - of this module
-        showing.check_hostname = False
-        showing.verify_mode, checking.verify_mode = ssl.CERT_NONE, ssl.CERT_REQUIRED
-        for side in 2 * [showing.wrap_bio(back, there), checking.wrap_bio(there, back, server_side=True)]:
-            with contextlib.suppress(ssl.SSLWantReadError):
-                side.do_handshake()
-    except OSError as problem:
-        if isinstance(problem, ssl.SSLCertVerificationError):
-            return (
-                f"it hung up after the TLS handshake, probably because of the client certificate in {tls.cert_file}, "
-                f"which fails a check against {tls.ca_file}: {problem.verify_message}"
-            )
-    return None
 
 
 def explain(problem: OSError, host: str, ca_file: str | None = None) -> str:

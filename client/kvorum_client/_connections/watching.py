@@ -1,8 +1,7 @@
 """
 The connections for watches.
 
-A node that *shares watches* answers each of them when it has something to say, so one connection carries any number.
-Nodes before 0.6.0 answer in order. There a connection belongs to one watch.
+A node answers each watch when it has something to say, so one connection carries any number.
 """
 
 from __future__ import annotations
@@ -64,11 +63,6 @@ class WatchConnection(Connection):
     def watch(self, fields: dict[str, object], patience_s: float) -> asyncio.Future[Any]:
         """Send a watch call. The future gives the reply, or TimeoutError if nothing comes for ``patience_s``."""
         sequence, now = self.next_sequence(), self._loop.time()
-        if not self.shares_watches:
-            message = _WATCH.encode(_WATCH.request(fields), sequence)
-            reply = self.call(_WATCH, sequence, message, now=now, patience_s=patience_s)
-            reply.add_done_callback(look_at)
-            return reply
         assert self._transport is not None
         watch_id = self._abandoned.popitem()[1] if self._abandoned else sequence
         message = _WATCH.encode(_WATCH.request({**fields, "watch_id": watch_id}), sequence)
@@ -85,7 +79,7 @@ class WatchConnection(Connection):
 
     def retention_s(self) -> float:
         """How long the node keeps its history; 0 until it has told. The first call of this method asks the node."""
-        if self._overview is None and self.shares_watches and not self.retired:
+        if self._overview is None and not self.retired:
             self._overview = self._call_own(_STATUS, {"with_overview": True})
             self._overview.add_done_callback(self._note_retention, context=Context())
         return self._retention_s
@@ -100,7 +94,7 @@ class WatchConnection(Connection):
             reply.cancel()
             if reply in self._awaited:
                 self._abandoned[reply] = self._awaited.pop(reply)
-        if self.retired or not self.shares_watches:
+        if self.retired:
             self.retire()
         elif self._timer is None:
             self._check_time()
@@ -191,10 +185,8 @@ class Placement:
         return task
 
     async def connection(self, dial: Callable[[], Awaitable[WatchConnection]]) -> WatchConnection:
-        """The shared connection, or a new one from ``dial``. At an old node, each watch gets its own."""
+        """The shared connection, or a new one from ``dial``."""
         while self._latest is None or not self._is_open():
-            if self._latest is not None and not self._latest.shares_watches:
-                return self._keep(await dial())
             if self._dialling is not None and not self._dialling.done():
                 await _result_of(self._dialling)
             elif not (connection := await self._dial_first(dial)).retired:
@@ -202,7 +194,7 @@ class Placement:
         return self._latest
 
     def _is_open(self) -> bool:
-        return self._latest is not None and self._latest.shares_watches and not self._latest.retired
+        return self._latest is not None and not self._latest.retired
 
     def _keep(self, connection: WatchConnection) -> WatchConnection:
         """Make a new connection the shared one, unless another dial was quicker."""

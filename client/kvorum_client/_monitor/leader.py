@@ -12,7 +12,7 @@ import contextlib
 import copy
 import math
 from enum import StrEnum
-from functools import cache, partial
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base import times
@@ -22,7 +22,6 @@ from kvorum_client._connections.watching import Placement
 from kvorum_client._nodes import witnesses
 from kvorum_client._nodes.agreement import Agreement
 from kvorum_client._nodes.identity import Identity
-from kvorum_client._nodes.topology import ASK_AGAIN_SHARE as ASK_AGAIN_SHARE  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._nodes.topology import Topology, Use
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
@@ -38,9 +37,6 @@ if TYPE_CHECKING:
     from kvorum_client._nodes.address import Address
     from kvorum_client._nodes.survey import Survey
     from kvorum_client.results import NodeStatus
-
-# Release 0.5.0 had these names here.
-PROBE_S, DEPOSED_S, ASK_AGAIN_S = times.QUESTION_S, times.STATUS_OVERDUE_S, times.ELECTION_POLL_S
 
 LEARNED_ENDPOINTS_MAX: Final = 16
 """Endpoints taken over from hints and member lists; members come and go, so the list must not grow for ever."""
@@ -109,9 +105,9 @@ class LeaderTracker:
         )
         self.pools = {name: new_pool(address, self._monitor) for name, address in self.topology.addresses.items()}
         self.cluster_version: int | None = None
-        """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
+        """As a node of the cluster told it last; None before any has answered."""
         self.history = ""
-        """The point of the store's history that a node has named last; empty from releases before 0.8.0."""
+        """The point of the store's history that a node has named last."""
         self.placements = {at_leader: Placement(random) for at_leader in (False, True)}
         """The connections of watches, by whether the watches want the leader."""
         self._identity = Identity()
@@ -149,10 +145,9 @@ class LeaderTracker:
             was_divided = bool(self._agreement.objection)
             self._agreement.heard(status, now)
             self._follow_given([*self._agreement.claims.values()] if was_divided else [status], now)
-        elif objection := self._identity.objection(status, now) or self._token_objection(status.endpoint):
+        elif objection := self._identity.objection(status) or self._token_objection(status.endpoint):
             return objection
         else:
-            self._identity.follow(status, now)
             self._take_in(status, now)
         self.reconsider()
         return ""
@@ -171,7 +166,7 @@ class LeaderTracker:
         """Take in what was said at given addresses, unless they lead to different clusters."""
         self._hold_calls(now)
         for status in () if self._agreement.objection else statuses:
-            if self._identity.learn(status, now):
+            if self._identity.learn(status):
                 # Another cluster answers there: every discovered node has to show again where it belongs.
                 self.topology.replaced()
                 for pool in self.pools.values():
@@ -420,7 +415,7 @@ class LeaderTracker:
 
     def _probe(self, watches: list[WatchConnection], now: float) -> set[int]:
         """Send the probes that are due on the shared connections of watches; gives the nodes that have one."""
-        shared = {each.node_id: each for each in watches if each.shares_watches and each.node_id is not None}
+        shared = {each.node_id: each for each in watches if each.node_id is not None}
         for node_id in self.topology.probes(now, shared):
             shared[node_id].greet().add_done_callback(partial(self._probed, shared[node_id]))
         return {*shared}
@@ -428,7 +423,7 @@ class LeaderTracker:
     def _probed(self, connection: WatchConnection, reply: asyncio.Future[Any]) -> None:
         if reply.exception() is None and reply.result().success and not connection.closed.done():
             status, now = node_status(connection.endpoint, reply.result()), asyncio.get_running_loop().time()
-            if not self._identity.objection(status, now):
+            if not self._identity.objection(status):
                 self.note_history(reply.result().history)
                 self.topology.probe_told(status, now)
                 self.reconsider()
@@ -481,7 +476,7 @@ class LeaderTracker:
     def _leave(self, pool: NodePool, now: float) -> None:
         """Have the calls, watches and dials go elsewhere that the core gives up."""
         topology = self.topology
-        leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # at an old node, each watch has a connection
+        leaves = partial(topology.leaves, pool.endpoint, now=now)
         if topology.leaves_dials(pool.endpoint, pool.redials, now):
             pool.leave_dials(now)
         for watch in pool.watches:

@@ -59,9 +59,9 @@ class Address:
     doubted: bool = False
     """Whether a call was refused or lost since the last status."""
     has_spare_room: bool = False
-    """As the latest status says. Nodes before 0.10.0 offer none."""
+    """As the latest status says."""
     adds_no_login: bool = False
-    """Whether the latest greeting has reached its node without credentials. Nodes before 0.11.0 don't tell."""
+    """Whether the latest greeting has reached its node without credentials."""
     asking: bool = False
     answers: bool = False
     """Whether the latest question that has ended was answered."""

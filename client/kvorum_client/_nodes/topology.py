@@ -25,9 +25,6 @@ if TYPE_CHECKING:
 
     from kvorum_client.results import NodeStatus
 
-ALL_FEATURES: Final = 9
-"""The latest cluster version that changes what a client does. Below it, an idle program must hear of an upgrade."""
-
 WORK_CALLS: Final = 6
 """A program is at work for `REFRESH_S` after it has made so many calls, or heard of two changes, within that time."""
 
@@ -298,7 +295,7 @@ class Topology:
     def _is_all_well(self, now: float) -> bool:
         if not self._settled or any(each.doubted and not each.failures for each in self.addresses.values()):
             return False
-        return any(status.cluster_version >= ALL_FEATURES for status in self._statuses(now))
+        return bool(self._statuses(now))
 
     def look(self, now: float, *, troubled: bool) -> bool:
         """Begin a round, unless the last one is too recent; whether one has begun."""

@@ -44,7 +44,7 @@ def _voters(status: NodeStatus) -> _Addresses:
 
 
 def _mark(status: NodeStatus) -> str:
-    """Empty from releases before 0.9.0."""
+    """Empty from a node that takes no witnesses."""
     return getattr(status, "_witness_mark", None) or ""
 
 

@@ -72,9 +72,6 @@ RUN_BUDGETS: Final = 4
 FIRST_READS_MAX: Final = 8
 """Reads remembered to find out what a transaction collides on."""
 
-ONE_REQUEST: Final = 8
-"""The cluster version from which reads name their version, additions check their key, and leases join queues."""
-
 _OF_THE_NEWEST: Final = {
     "snapshotGet": "get",
     "snapshotGetRange": "getRange",
@@ -85,8 +82,8 @@ _OF_THE_NEWEST: Final = {
 
 
 def takes_one_request(caller: Caller) -> bool:
-    """Whether the cluster is known to have reached `ONE_REQUEST`."""
-    return (caller.nodes.cluster_version or 0) >= ONE_REQUEST
+    """Whether the cluster is known to check the conditions of a commit."""
+    return (caller.nodes.cluster_version or 0) >= 8
 
 
 class Transaction:
@@ -249,11 +246,11 @@ class Transaction:
 
     async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
-        if self._read_version is None and takes_one_request(self.caller):
+        if self._read_version is None:
             skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
             level = "leader" if skips else "read_index"
             reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": level}, family)
-            if reply is not None and reply.read_version is not None:  # a node of 0.2.0 does not name it
+            if reply is not None:
                 self._adopt(reply.read_version, unconfirmed=skips)
                 # Safety: of reads that began at once, those that show another moment than the first answer ask again.
                 if reply.read_version == self._read_version:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
 from kvorum_client._sharing.databases import (
-    _databases,  # noqa: F401 - the tests of 0.8.0 take it from here
     close_shared,
     name_of,
     open_urls,

@@ -164,10 +164,7 @@ class KvorumCache(BaseCache):
         """Write a key. With ``nx`` this is `add`, and returns what that does."""
         if nx:
             return self.add(key, value, timeout, version)
-        if self._is_in_memory:
-            self._entries.set(self._key(key, version), _pickled(value), self._until(timeout))
-        else:
-            self.set_many({key: value}, timeout, version)  # a subclass may override only that
+        self._entries.set(self._key(key, version), _pickled(value), self._until(timeout))
         return None
 
     def set_many(

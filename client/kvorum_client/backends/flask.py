@@ -129,8 +129,6 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any) -> Any:
         """Return the value of a key, or None."""
-        if not self._is_in_memory:
-            return self.get_many(key)[0]  # a subclass may override only that
         return self._loaded(self._entries.get(_name(key)))
 
     def _loaded(self, value: bytes | None) -> Any:
@@ -152,8 +150,6 @@ class KvorumCache(BaseCache):
 
     def set(self, key: Any, value: Any, timeout: Any = None) -> bool:
         """Write a key. Returns False if the write was dropped."""
-        if not self._is_in_memory:
-            return bool(self.set_many({key: value}, timeout))  # a subclass may override only that
         return self._entries.set(_name(key), self.serializer.dumps(value) or b"", self._until(timeout))
 
     def set_many(self, mapping: dict[Any, Any], timeout: Any = None) -> list[Any]:

@@ -32,8 +32,6 @@ MOVES_MAX: Final = 200
 LEASE_GROWTH: Final = 4
 LEASE_S_MAX: Final = 3600.0
 """Each time that a job's worker is taken for dead, its next lease is so many times longer, up to this."""
-KEYS_ALONE: Final = 7
-"""The cluster version from which nodes give keys without their values, and say what they end with."""
 BLOCKED: Final = "or was blocked for longer than the queue's ttl, as by one long call into C: then raise ttl"
 
 Record: TypeAlias = dict[str, Any]
@@ -372,8 +370,7 @@ class Jobs:
         if await tr.get(self.space.pack(("count", "excess"))) is not None:
             return None
         counted = _number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
-        span, reads = self.space.range("dead"), tr.snapshot
-        return counted - (await reads.count(*span) if _has_keys_alone(tr) else len(await reads.get_range(*span)))
+        return counted - await tr.snapshot.count(*self.space.range("dead"))
 
     async def _recount(self, tr: Transaction) -> None:
         if (excess := await self._excess(tr)) is not None:
@@ -410,14 +407,8 @@ def lease_s(record: Record, ttl: float) -> float:
     return min(longer, max(LEASE_S_MAX, ttl))
 
 
-def _has_keys_alone(tr: Transaction) -> bool:
-    return (tr.cluster_version or 0) >= KEYS_ALONE
-
-
 async def _permanent(tr: Transaction, keys: list[bytes]) -> set[bytes]:
-    """Those of the keys that are stored now without a lease or a time to live, if the cluster can tell."""
-    if not _has_keys_alone(tr):
-        return set()
+    """Those of the keys that are stored now without a lease or a time to live."""
     return {key for key, left in zip(keys, await tr.ttl_many(keys), strict=True) if left == math.inf}
 
 

@@ -146,9 +146,7 @@ class AsyncSubscription:
         self._stop.set()
 
     async def _stored_position(self, tr: ClientTransaction) -> _Position:
-        """Nodes of 0.2.0 have no ``get_many``."""
-        stored = await tr.get(self._key, family=FAMILY)
-        history = await tr.get(self._history_key, family=FAMILY)
+        stored, history = await tr.get_many([self._key, self._history_key], family=FAMILY)
         position: Any = (None, None, None, 0) if stored is None else unpack(stored)
         version, handled = position[2:] if position[:2] == self._range else (None, 0)
         return version, handled, (history or b"").decode()

@@ -12,7 +12,8 @@ from kvorum.console.question import invalid
 from kvorum_client._api.inspection import Inspector
 from kvorum_client.celery.inspection import COUNTERS, CeleryQueue
 from kvorum_client.database import AsyncDatabase
-from kvorum_client.database.locks.aio import ELECTION, LOCK, LOCKS, SEMAPHORE, SUBSCRIPTION
+from kvorum_client.database.locks.aio import ELECTION, LOCK, SEMAPHORE, SUBSCRIPTION
+from kvorum_client.database.locks.place import LOCKS
 from kvorum_client.database.values.codecs import CODECS
 from kvorum_client.queues.aio import AsyncQueue
 from kvorum_client.queues.jobs import QUEUES

@@ -88,7 +88,7 @@ class NodeSource:
     async def _connect(
         self, visitor: Visitor, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-        from kvorum_client._connections.pool import connect_tcp  # noqa: PLC0415
+        from kvorum_client._connections.dialling import connect_tcp  # noqa: PLC0415
         from kvorum_client._connections.tls import Tls, connect_tls  # noqa: PLC0415
         from kvorum_client._connections.tokens import is_private  # noqa: PLC0415
 

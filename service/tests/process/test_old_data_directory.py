@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import find_free_ports
 from kvorum_client import KvorumClient
 from tests.support.harness import Node
 from tests.support.wire import get_read_version, set_key, snapshot_get

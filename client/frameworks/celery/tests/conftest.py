@@ -14,7 +14,7 @@ import pytest
 from celery import Celery
 
 from kvorum.testing import LocalCluster, Process, wait_for
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from tests.support.forked_nodes import forked_nodes
 
 __all__ = ["forked_nodes"]

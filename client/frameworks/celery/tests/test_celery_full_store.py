@@ -8,7 +8,7 @@ from kombu.exceptions import OperationalError
 
 import kvorum
 from kvorum.testing import LocalCluster
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 
 SETTINGS = "[quota]\nsoft_limit_bytes = 2000000\n[rocksdb]\nwrite_buffer_size_mb = 1"
 TASKS = """

@@ -7,7 +7,7 @@ from kombu import Connection, Exchange, Queue
 
 import kvorum
 from kvorum.testing import wait_for
-from kvorum_client.backends.connection import _databases
+from kvorum_client._sharing.databases import _databases
 from tests.releases.old_data import keeping_ttls
 from tests.releases.released import EARLIER, EIGHTH
 

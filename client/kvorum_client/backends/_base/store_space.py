@@ -38,8 +38,8 @@ def guess_space(figures: Mapping[str, Any], refused_at: float = math.inf) -> Spa
     """
     The space of a store, from a node's overview.
 
-    Nodes before 0.7.0 don't tell of their volumes. If they have no quota either, the limit is ``refused_at``: the size
-    at which the store has refused a write.
+    A closed cluster tells no sizes without a login. The limit is then ``refused_at``: the size at which the store has
+    refused a write.
     """
     stored = figures.get("bytes", 0)
     quota = figures.get("quota_bytes") or math.inf

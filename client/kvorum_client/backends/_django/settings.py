@@ -100,7 +100,7 @@ def is_in_memory(options: Mapping[str, Any]) -> bool:
 
 
 def has_memory_cache_at(url: str | None) -> bool:
-    """Whether one of the site's caches at this URL has ``IN_MEMORY``. Nodes before 0.8.0 must not be asked for one."""
+    """Whether one of the site's caches at this URL has ``IN_MEMORY``."""
     caches = settings.CACHES.values() if settings.configured else ()
     here = [cache for cache in caches if (cache.get("LOCATION") or None) == url]
     return any(is_in_memory(cache.get("OPTIONS") or {}) for cache in here)

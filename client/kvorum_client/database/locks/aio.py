@@ -15,9 +15,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database.locks.joining import Joining
-from kvorum_client.database.locks.place import FEW_PERMITS, Place
-from kvorum_client.database.locks.place import LOCKS as LOCKS  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_client.database.locks.place import LOOK_S as LOOK_S  # noqa: PLC0414 - 0.5.0 had it here
+from kvorum_client.database.locks.place import FEW_PERMITS, LOCKS, Place
 from kvorum_client.database.locks.renewal import Holding, Renewal
 from kvorum_client.database.transactions.pending import MayBeAwaited
 from kvorum_client.database.values.given import timeout_of
@@ -416,7 +414,6 @@ class AsyncLock:
         holder = self._holder() + b" " if announces else self._holder()  # see `place.ANNOUNCES`
         self._joining = self._joining or Joining(self._client, self._queue.prefix, holder, self._ttl)
         lease, reply = await self._joining.send(timeout_s)
-        # A node of 0.2.0 has only granted the lease: then the place is not found, and this program joins again.
-        self._lease, self._number, self._joining = lease, reply.place or 0, None
+        self._lease, self._number, self._joining = lease, reply.place, None
         self._joined_at = lease.id if announces else None
         return lease, bool(reply.first)

@@ -11,7 +11,6 @@ from kvorum_client._base.inline import here, the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline
-from kvorum_client._transactions.transaction import takes_one_request
 from kvorum_client.database.locks.renewal import Renewal
 from kvorum_client.errors import KvorumError
 
@@ -42,9 +41,9 @@ class Joining:
 
     @staticmethod
     def is_possible(client: KvorumClient) -> bool:
-        """Whether the cluster takes such a request, and this client can repeat one."""
+        """Whether this client can repeat such a request."""
         caller = client.caller
-        return takes_one_request(caller) and caller.sessions is not None and not caller.join_in_doubt
+        return caller.sessions is not None and not caller.join_in_doubt
 
     async def send(self, timeout_s: float | None = None) -> tuple[Renewal, Any]:
         """The lease, and the reply; also `inline`. After an error, send it again or give up."""

@@ -18,7 +18,6 @@ from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._calls.points import in_one_term
 from kvorum_client._calls.watch import EVENTS_MAX, watch_request
 from kvorum_client.database.watches.changes import _Present
-from kvorum_client.database.watches.mirror_history import History
 from kvorum_client.database.watches.mirror_snapshot import MirrorSnapshot
 from kvorum_client.errors import (
     ClientClosedError,
@@ -71,7 +70,8 @@ class Feed:
         self.loop: asyncio.AbstractEventLoop | None = None
         self.state: MirrorSnapshot | Exception = RuntimeError("the mirror is not loaded: use await or async with")
         """The snapshot, or the error that reads raise."""
-        self._history: History | None = None
+        self._point = ""
+        """The highest point of the snapshot's history. A node of another history refuses a call that names it."""
         self._refreshed_at = self._refreshed_really_at = self._failed_at = -math.inf
         """The second is in real time: the clock of a loop may stop with the loop."""
         self._failure: KvorumError | None = None
@@ -248,37 +248,31 @@ class Feed:
         if isinstance(state := self.state, TooLargeError):
             try:
                 reply = await self._changes_after(self._outgrown_at, self._point, limit=1)
-                if reply.events or not await self._is_same_history(reply.history):
-                    return
             except KvorumError:
                 return
+            if reply.events:
+                return
+            self._reached(reply.history)
             self._outgrown_at = max(reply.resume_version, self._outgrown_at)
             raise copy.copy(state)
-
-    @property
-    def _point(self) -> str:
-        return "" if self._history is None else self._history.point
 
     async def _changes_after(self, version: int, point: str, limit: int = EVENTS_MAX) -> Any:
         """Ask without waiting. Raises TransactionTooOldError if the store's history lacks the point."""
         return await self.caller.call("watch", watch_request([self._span], version, 0, limit, history=point))
 
-    async def _is_same_history(self, point: str | None) -> bool:
-        """Ask this after a reply has come, and before its events are applied; see `History.goes_on`."""
-        return self._history is not None and await self._history.goes_on(self.caller, self._refreshed_at, point)
+    def _reached(self, point: str) -> None:
+        self._point = max(self._point, point)
 
     async def _watch(self, version: int) -> None:
         try:
             async with self._db.client.watch(ranges=[self._span], from_version=version) as watch:
                 watch.ahead.give_way()
                 calls = watch.calls
-                calls.history = began_at = self._point
+                calls.history = self._point
                 while True:
                     events = await calls.read()
                     calls.ask()  # the next reply may come while these events are applied
-                    point = calls.history if began_at and calls.is_checked else None
-                    if not await self._is_same_history(point):
-                        break
+                    self._reached(calls.history)
                     self._advance(events, calls.position)
                     if asyncio.get_running_loop().time() - self._refreshed_at >= REFRESH_S:
                         self._due.set()
@@ -297,40 +291,35 @@ class Feed:
         return False
 
     async def _reach(self, newest: Any, version: int) -> bool:
-        """Go from a version to that of a reply of getReadVersion. False if that is of another history."""
+        """Go from a version to that of a reply of getReadVersion. Raises TransactionTooOldError in another history."""
         point = newest.history
-        if point and self._point and not in_one_term(point, self._point):
+        if not in_one_term(point, self._point):
             point = (await self._changes_after(version, self._point, limit=1)).history
-        if await self._is_same_history(point):
-            while not isinstance(state := self.state, Exception):
-                if state.version >= newest.read_version:
-                    return True
-                reply = await self._changes_after(state.version, self._point)
-                if not await self._is_same_history(reply.history):
-                    break
-                self._advance(reply.events, reply.resume_version)
-                if reply.resume_version <= state.version:  # a follower that lags
-                    await asyncio.sleep(PAUSE_S)
+        self._reached(point)
+        while not isinstance(state := self.state, Exception):
+            if state.version >= newest.read_version:
+                return True
+            reply = await self._changes_after(state.version, self._point)
+            self._reached(reply.history)
+            self._advance(reply.events, reply.resume_version)
+            if reply.resume_version <= state.version:  # a follower that lags
+                await asyncio.sleep(PAUSE_S)
         return False
 
     async def _load(self) -> None:
         """Read all keys, from one history. Readers keep the old snapshot until the new one is whole."""
         self._end_watch()
         while True:
-            status = await self.caller.call("getStatus", {})
-            history, began = History(self.caller, status.cluster_id), asyncio.get_running_loop().time()
             present = _Present(self._db.client, self._span.begin, self._span.end or b"")
             snapshot, version = MirrorSnapshot(self._db.space, self._db.codec), None
             while version is None:
                 events, version = await present.read_page()
                 snapshot = self._after(snapshot, events, version)
-            history.point = present.history
-            with contextlib.suppress(TransactionTooOldError):
-                point = history.point and (await self._changes_after(version, history.point, limit=1)).history
-                if await history.goes_on(self.caller, began, point):
-                    break
+            with contextlib.suppress(TransactionTooOldError):  # the history has changed between the pages
+                point = (await self._changes_after(version, present.history, limit=1)).history
+                break
         self._must_be_open()
-        self.state, self._history = snapshot, history
+        self.state, self._point = snapshot, max(point, present.history)
 
     def _advance(self, events: list[Any], version: int | None) -> None:
         if not isinstance(state := self.state, Exception):

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
 LEVELS: Final = ("debug", "info", "warning", "error", "critical")
 ALIASES: Final = {"warn": "warning", "fatal": "critical"}
 START_METHODS: Final = ("auto", "fork", "spawn")
-UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
-"""Unused, but programs of earlier releases can import it."""
 
 
 class UsageError(ValueError):

@@ -17,7 +17,6 @@ import weakref
 from pathlib import Path
 from typing import Any, Final
 
-from kvorum_client.tasks._logging.failures import variables_of as variables_of  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_idl import clock
 
 OWN_THREADS: Final = ("kvorum", "rocksdb")

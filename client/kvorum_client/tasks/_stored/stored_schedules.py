@@ -148,7 +148,7 @@ async def run_now(store: Store, tr: Transaction, name: str, caller: Record | Non
     """Enqueue a schedule's job beside its due times; returns its id, or that of the unfinished job in the way."""
     (old, is_stored), now, wanted = await _existing(store, tr, name), job_clock.wall(), job_clock.new_id()
     if not old.get("call"):
-        msg = f"{name!r} cannot be run from here: its workers are of 0.4.0, or arguments exceed {CALL_BYTES_MAX} bytes"
+        msg = f"{name!r} cannot be run from here: no worker has stored it, or arguments exceed {CALL_BYTES_MAX} bytes"
         raise ValueError(msg)
     fields, arguments = job_of(old["call"], now)
     fields |= caller or {}

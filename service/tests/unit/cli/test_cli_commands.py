@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 import kvorum
 from kvorum.cli.commands import app
 from kvorum.cli.http_ports import http_endpoint
-from kvorum.cli.local_cluster import LocalCluster, find_free_ports
 from kvorum.cli.verify import Verdict
+from kvorum.testing import LocalCluster, find_free_ports
 from tests.support import markdown
 
 RUNNER = CliRunner()

@@ -8,7 +8,8 @@ import contextlib
 import pytest
 
 from kvorum.console import api, coordination
-from kvorum_client.database.locks.aio import LOCKS, holder_name
+from kvorum_client.database.locks.aio import holder_name
+from kvorum_client.database.locks.place import LOCKS
 from kvorum_client.queues.aio import AsyncQueue
 from kvorum_client.queues.jobs import QUEUES
 from kvorum_client.tuples import pack
