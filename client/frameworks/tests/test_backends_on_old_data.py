@@ -14,12 +14,12 @@ from kvorum_client._sharing.databases import _databases
 from kvorum_client.backends.django import KvorumCache, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from tests.releases import backends, caches
-from tests.releases.released import EARLIER
+from tests.releases.released import since
 
-with_ledgers = pytest.mark.parametrize("old", [each for each in EARLIER if each.has_celery], ids=str, indirect=True)
+with_ledgers = pytest.mark.parametrize("old", since("0.7.0"), ids=str, indirect=True)
 
 
-@pytest.fixture(params=[each for each in EARLIER if each.has_recipes], ids=str)
+@pytest.fixture(params=since("0.3.0"), ids=str)
 def old(request, tmp_path, monkeypatch):
     """Its URL, and what the release noted. The clock is set back to the time of the writing, and `later` moves it."""
     expected, now, url = request.param.extract("backends", tmp_path), time.time_ns, f"file:{tmp_path}/data"

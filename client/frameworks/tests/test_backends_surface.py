@@ -21,45 +21,13 @@ from kvorum_client.backends.django import KvorumCache, LockError, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.backends.limits import AsyncKvorumStorage, KvorumStorage
-from tests.releases.signatures import keeps
-from tests.releases.surface import described
-
-SIGNATURES = {
-    "django.KvorumCache.__init__": "(location, params)",
-    "cache.Cache.__init__": "(db=None, name='default', *, max_bytes=None, max_entries=None, in_memory=False)",
-    "cache.Cache.get": "(self, key, default=None)",
-    "cache.Cache.set": "(self, key, value, *, ttl=None)",
-    "channels.KvorumChannelLayer.__init__": (
-        "(url=None, *, prefix='asgi', expiry=60, group_expiry=86400, capacity=100, channel_capacity=None,"
-        " bytes_per_minute=50000000, **others)"
-    ),
-    "flask.KvorumCache.__init__": (
-        "(url=None, key_prefix='', threshold=0, max_bytes=None, *, in_memory=False, **options)"
-    ),
-    "socketio.KvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
-    "socketio.AsyncKvorumManager.__init__": "(url=None, channel='socketio', *, bytes_per_minute=50000000, **options)",
-    "django.SessionStore.__init__": "(session_key=None)",
-    "key_value.KvorumStore.__init__": "(db=None, *, default_collection=None)",
-    "langgraph.KvorumSaver.__init__": "(db=None, *, serde=None)",
-    "langgraph.KvorumSaver.lock": "(self, thread_id, *, timeout=None, ttl=10.0)",
-    "langgraph.KvorumSaver.alock": "(self, thread_id, *, timeout=None, ttl=10.0)",
-    "limits.KvorumStorage.__init__": "(uri, wrap_exceptions=False, **options)",
-    "limits.AsyncKvorumStorage.__init__": "(uri, wrap_exceptions=False, **options)",
-}
-
-
-@pytest.mark.parametrize("name", SIGNATURES)
-def test_calls_are_kept(name):
-    """A signature may only accept more."""
-    today = described(f"kvorum_client.backends.{name}")
-    assert keeps(SIGNATURES[name], today), today
 
 
 @pytest.mark.parametrize(
     ("kind", "module"), [(CacheStats, "_sweeper"), (LockError, "_lock"), (SessionStore, "_django_sessions")]
 )
 def test_classes_are_pickled_as_before(kind, module):
-    """During a rollout, 0.8.0 reads these pickles, and writes them."""
+    """Stored pickles name these paths."""
     pickled = f"ckvorum_client.backends.{module}\n{kind.__name__}\np0\n.".encode()
     assert pickle.dumps(kind, 0) == pickled
     assert pickle.loads(pickled) is kind

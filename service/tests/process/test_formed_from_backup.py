@@ -15,7 +15,7 @@ from types import SimpleNamespace
 import pytest
 from pyrage import x25519
 
-from tests.releases.released import FIRST
+from tests.releases.released import named
 from tests.support.harness import Cluster, administer, kvorum, refused_at_last, says, take_no_write, write
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
@@ -268,7 +268,7 @@ async def test_keys_that_come_late_are_found(saved, store, make_cluster) -> None
 @pytest.mark.parametrize("by", ["setting", "command"])
 async def test_restored_cluster_is_closed_before_it_serves(make_cluster, tmp_path, by) -> None:
     """The backup is of the first release, which knew no rights; writes without a token are tried all the time."""
-    FIRST.extract("standalone", tmp_path / "old")
+    named("0.1.0").extract("standalone", tmp_path / "old")
     (identity,) = (tmp_path / "old").rglob("kvorum.json")
     file = tmp_path / "old.snapshot"
     done = await asyncio.to_thread(kvorum, "snapshot", "save", str(file), "--from-directory", str(identity.parent))

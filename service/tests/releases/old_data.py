@@ -61,7 +61,7 @@ async def is_whole(url: str, release: Release, expected: dict) -> None:
     """It shows what the release showed. TTLs, leases and the lock are still in force."""
     async with program.opened(url, release.name) as (client, db):
         assert await program.contents(client, db) == expected["contents"]
-        if release.has_recipes:
+        if release.is_since("0.3.0"):
             async with shop.opened(url) as root:
                 assert await shop.contents(root / "shop") == expected["shop"]
         await client.set(b"\xf0later", b"write")

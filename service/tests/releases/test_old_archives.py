@@ -11,9 +11,9 @@ from pyrage import x25519
 import kvorum
 from tests.releases.old_archives import archiving, exported
 from tests.releases.old_data import command, standalone
-from tests.releases.released import EARLIER, PREVIOUS, TODAY, as_further_data, output
+from tests.releases.released import PREVIOUS, TODAY, as_further_data, output, since
 
-WITH_ARCHIVES = [each for each in EARLIER if each.has_tasks]
+WITH_ARCHIVES = since("0.4.0")
 each_release = pytest.mark.parametrize("release", WITH_ARCHIVES, ids=str)
 first_and_last_in_ci = pytest.mark.parametrize("release", as_further_data(WITH_ARCHIVES))
 

@@ -9,9 +9,9 @@ import pytest
 from pyrage import x25519
 
 from tests.releases.old_data import command, has_its_users, is_whole, standalone
-from tests.releases.released import EARLIER, FIXTURES
+from tests.releases.released import FIXTURES, since
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_recipes], ids=str)
+pytestmark = pytest.mark.parametrize("release", since("0.3.0"), ids=str)
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient
 from tests.releases import fences, program, shop
 from tests.releases.old_data import command, has_its_users, is_whole, keeping_ttls, standalone
-from tests.releases.released import EARLIER, FIRST, SECOND, THIRD, as_further_data
+from tests.releases.released import EARLIER, as_further_data, named, since
 from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unp
     await cluster.same_state()
 
 
-@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_fences], ids=str)
+@pytest.mark.parametrize("release", since("0.6.0"), ids=str)
 async def test_old_fences_still_exclude_their_writes(release, unpack, make_cluster) -> None:
     """One fence is in the store, the other only in the log. The writes have no token, so access is opened first."""
     cluster = make_cluster(1)
@@ -112,11 +112,11 @@ async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeyp
 async def test_restore_counts_the_time_since_an_old_snapshot(unpack, make_cluster) -> None:
     """Without --keep-expired, not even the first read finds a key whose TTL ran out since; the others are there."""
     cluster = make_cluster(1)
-    expected = unpack(SECOND, "standalone", cluster.folder)["contents"]["items"]
+    expected = unpack(named("0.2.0"), "standalone", cluster.folder)["contents"]["items"]
     node = standalone(cluster, cluster.folder / "restored")
     command("snapshot", "restore", str(cluster.folder / "data" / "backup.snapshot"), *node.arguments[:4])
     node.start()
-    async with program.opened(f"kvorum://{node.endpoint}", SECOND.name) as (_, db):
+    async with program.opened(f"kvorum://{node.endpoint}", "0.2.0") as (_, db):
         found = {repr(key): value async for key, value in db.items()}
 
     assert expected.pop("'session'") == "lasts a year"
@@ -126,7 +126,7 @@ async def test_restore_counts_the_time_since_an_old_snapshot(unpack, make_cluste
 async def test_time_since_an_old_node_was_killed_counts(unpack, make_cluster) -> None:
     """With the default settings, the keys whose TTL ran out since are gone. Leases get their whole TTL again."""
     cluster = make_cluster(1)
-    expected = unpack(THIRD, "standalone", cluster.folder)["shop"]
+    expected = unpack(named("0.3.0"), "standalone", cluster.folder)["shop"]
     node = standalone(cluster, cluster.data_directory(0))
     node.start()
     async with shop.opened(f"kvorum://{node.endpoint}") as db:
@@ -136,7 +136,7 @@ async def test_time_since_an_old_node_was_killed_counts(unpack, make_cluster) ->
 
 
 @pytest.mark.essential
-@pytest.mark.parametrize("release", EARLIER[1:], ids=str)
+@pytest.mark.parametrize("release", since("0.2.0"), ids=str)
 async def test_file_database_of_a_program_that_died_opens_whole(release, unpack, tmp_path, monkeypatch) -> None:
     """The program held a lock. The time before the upgrade ends nothing, at the first opening or the second."""
     expected = unpack(release, "file", tmp_path)
@@ -150,17 +150,17 @@ async def test_file_database_of_a_program_that_died_opens_whole(release, unpack,
 @each_release
 def test_old_data_holds_every_feature_of_its_release(release) -> None:
     """The comparisons above would also pass on empty data."""
-    for kind in ("standalone", "cluster") if release is FIRST else ("standalone", "cluster", "file"):
+    for kind in ("standalone", "cluster") if release is named("0.1.0") else ("standalone", "cluster", "file"):
         expected = release.expected(kind)
         found = expected["contents"]
         assert found["default"]["b'key/03'"] == "b'second 3'"
         assert found["accounts"] == {"b'ana'": "b'70'", "b'bo'": "b'30'"}
         assert len(found["stamps"]) == 1
-        if release is not FIRST:
+        if release.is_since("0.2.0"):
             assert found["items"]["'visits'"] == 42
-            assert (len(found["leases"]), len(found["locks"])) == ((6, 3) if release.has_recipes else (3, 1))
+            assert (len(found["leases"]), len(found["locks"])) == ((6, 3) if release.is_since("0.3.0") else (3, 1))
             assert kind == "file" or set(expected["tokens"]) == {"ana", "admin"}
-        if release.has_recipes:
+        if release.is_since("0.3.0"):
             found = expected["shop"]
             assert [*found["values"].values()] == [10, 2, 3, None, 7, "second"]
             assert found["with a TTL"] == ["kept", "expiring", "counted"]

@@ -13,13 +13,13 @@ from kvorum.integrity.mark import decode_mark
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.peer_notes import PeerNotesFile
 from tests.releases.old_data import command
-from tests.releases.released import EARLIER
+from tests.releases.released import since
 from tests.releases.write_findings import GROUPS, LOST, ODD, REBUILT, UNREADABLE, store_of
 from tests.support.damage import is_damaged, key_of, scan_of, value_of
 from tests.support.harness import says
 from tests.support.waiting import eventually
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_findings], ids=str)
+pytestmark = pytest.mark.parametrize("release", since("0.11.0"), ids=str)
 
 
 @pytest.fixture
@@ -99,7 +99,7 @@ def test_mark_of_an_outvoted_node_keeps_its_meaning(release, tmp_path) -> None:
     marks = tmp_path.glob(f"data/node_{ODD}/state*/DAMAGED")
 
     faults = [finding.fault for mark in marks for finding in decode_mark(mark.read_text())]
-    assert faults == [Fault.OUTVOTED] * release.has_verdicts
+    assert faults == [Fault.OUTVOTED] * release.is_since("0.12.0")
 
 
 def test_notes_on_peers_count_after_the_release_has_relocated_them(release, tmp_path) -> None:

@@ -7,14 +7,14 @@ import shutil
 import pytest
 
 from tests.releases.old_data import command
-from tests.releases.released import EARLIER
+from tests.releases.released import since
 from tests.releases.write_notes import FLIPPED, OLDER_COPY
 from tests.support.damage import is_damaged, key_of, scan_of, value_of
 from tests.support.harness import waits_for
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_notes], ids=str)
+pytestmark = pytest.mark.parametrize("release", since("0.10.0"), ids=str)
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ from kvorum_client._jobs import job_clock
 from kvorum_client.recipes import rate_limiter, subscription
 from tests.releases import shop
 from tests.releases.old_data import command, keeping_ttls
-from tests.releases.released import EARLIER, FIXTURES, NINTH
+from tests.releases.released import FIXTURES, since
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_recipes], ids=str)
+pytestmark = pytest.mark.parametrize("release", since("0.3.0"), ids=str)
 
 
 @pytest.fixture
@@ -89,7 +89,7 @@ async def test_leader_and_permit_are_held_until_their_leases_end(release, db) ->
 async def test_rate_limiter_and_subscription_go_on(release, db, monkeypatch) -> None:
     """Two of five hits were taken, and one of two changes was handled. From 0.9.0 on, the position has a history."""
     history = await db.client.get((db.space / "prices").pack("history"), family=subscription.FAMILY)
-    assert bool(history) is (release in EARLIER[EARLIER.index(NINTH) :])
+    assert bool(history) is release.is_since("0.9.0")
     monkeypatch.setattr(rate_limiter, "wall", lambda: written_at(release.expected("file")))
 
     assert (await shop.logins(db).hit("ana")).remaining == 2

@@ -7,11 +7,11 @@ import pytest
 import kvorum
 from tests.releases import restarts
 from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, TODAY
+from tests.releases.released import TODAY, since
 from tests.support.waiting import until
 
 
-@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_starts], ids=str)
+@pytest.mark.parametrize("release", since("0.6.0"), ids=str)
 def test_old_starts_are_counted_on_and_the_chores_are_taken_over(release, tmp_path, monkeypatch) -> None:
     """Today's worker joins the roster of the dead one, whose place ends with its lease."""
     url, expected = url_of_tasks(release, "restarts", tmp_path, monkeypatch), release.expected("restarts")

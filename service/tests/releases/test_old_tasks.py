@@ -11,10 +11,10 @@ import kvorum
 from kvorum_client.tasks.eager import EagerWorker
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, PREVIOUS, TODAY, alone, as_further_data, output
+from tests.releases.released import PREVIOUS, TODAY, alone, as_further_data, output, since
 from tests.support.waiting import until
 
-each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
+each_release = pytest.mark.parametrize("release", since("0.4.0"), ids=str)
 
 
 @pytest.fixture
@@ -36,7 +36,7 @@ def test_old_jobs_show_what_they_showed(release, url) -> None:
         assert app.job(found["jobs"]["cbor"]["id"]).result(0) == mailer.CBOR
 
 
-@pytest.mark.parametrize("release", as_further_data(each for each in EARLIER if each.has_tasks))
+@pytest.mark.parametrize("release", as_further_data(since("0.4.0")))
 def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
     """A key keeps a duplicate out, the dead worker holds the limit until its lease ends, and schedules catch up."""
     with kvorum.connect(url) as db:

@@ -7,10 +7,10 @@ import pytest
 import kvorum
 from tests.releases import orders
 from tests.releases.old_data import listed_kinds, url_of_tasks, working
-from tests.releases.released import EARLIER, TODAY
+from tests.releases.released import EARLIER, TODAY, since
 from tests.support.waiting import until
 
-each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_workflows], ids=str)
+each_release = pytest.mark.parametrize("release", since("0.5.0"), ids=str)
 
 
 @each_release

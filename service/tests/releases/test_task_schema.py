@@ -8,11 +8,11 @@ import kvorum
 from kvorum_client.subspace import Subspace
 from kvorum_client.tasks._stored import schema
 from tests.releases.old_data import listed_kinds, url_of_tasks
-from tests.releases.released import EARLIER
+from tests.releases.released import since
 
-DATA = [(each, "tasks") for each in EARLIER if each.has_tasks]
-DATA += [(each, "workflows") for each in EARLIER if each.has_workflows]
-DATA += [(each, "restarts") for each in EARLIER if each.has_starts]
+DATA = [(each, "tasks") for each in since("0.4.0")]
+DATA += [(each, "workflows") for each in since("0.5.0")]
+DATA += [(each, "restarts") for each in since("0.6.0")]
 FIELDS = dict.fromkeys(("due", "finished", "first_at", "time"), "time_us")
 FIELDS |= {"-priority": "negated_priority", "packed key": "packed_key"}
 """The schema's names for those of the page."""

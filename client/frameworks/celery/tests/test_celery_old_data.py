@@ -9,7 +9,7 @@ import kvorum
 from kvorum.testing import wait_for
 from kvorum_client._sharing.databases import _databases
 from tests.releases.old_data import keeping_ttls
-from tests.releases.released import EARLIER, EIGHTH
+from tests.releases.released import since
 
 TASKS = """
 @app.task(name="add")
@@ -27,7 +27,7 @@ def hang():
 """
 
 
-@pytest.fixture(params=[each for each in EARLIER if each.has_celery], ids=str)
+@pytest.fixture(params=since("0.7.0"), ids=str)
 def ids(request, tmp_path, monkeypatch):
     """The ids of the release's tasks, by the names in celery_shop.py. Its TTLs and its worker's lease are in force."""
     for name, value in keeping_ttls(request.param).items():
@@ -69,7 +69,7 @@ def test_results_are_read_and_unfinished_work_is_finished(ids, url, make_site):
     assert results["dead letter"].get(60) == 18
 
 
-@pytest.mark.parametrize("ids", EARLIER[EARLIER.index(EIGHTH) :], ids=str, indirect=True)
+@pytest.mark.parametrize("ids", since("0.8.0"), ids=str, indirect=True)
 def test_reply_in_parts_is_whole_and_a_deleted_binding_is_not_restored(url):
     """As during a rollout, a sender still knows the binding that the release has deleted."""
     with Connection(url) as connection:
