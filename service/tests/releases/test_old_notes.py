@@ -9,7 +9,7 @@ import pytest
 from tests.releases.old_data import command
 from tests.releases.released import since
 from tests.releases.write_notes import FLIPPED, OLDER_COPY
-from tests.support.damage import is_damaged, key_of, scan_of, value_of
+from tests.support.damage import BY_HAND, is_damaged, key_of, scan_of, value_of
 from tests.support.harness import waits_for
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.parametrize("release", since("0.10.0"), ids=str)
 @pytest.fixture
 def cluster(release, make_cluster):
     """Three nodes on the old directories, not yet started. Node 0 has the mark."""
-    cluster = make_cluster(patient=False)
+    cluster = make_cluster(settings=BY_HAND, patient=False)
     release.extract("notes", cluster.folder)
     return cluster
 

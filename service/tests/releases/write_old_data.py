@@ -26,6 +26,7 @@ from tests.releases.write_archive import write_archive
 from tests.releases.write_findings import write_findings
 from tests.releases.write_notes import write_notes
 from tests.support import fork_server
+from tests.support.damage import BY_HAND
 from tests.support.harness import Cluster
 from tests.support.wire import get_read_version
 
@@ -125,7 +126,7 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
 
 def write_three_nodes(release: Release, folder: Path, write) -> dict:
     folder.mkdir()
-    cluster = Cluster(folder, 3, SETTINGS, patient=False)
+    cluster = Cluster(folder, 3, SETTINGS + BY_HAND, patient=False)
     for node in cluster.nodes:
         node.program = [*release.python, "-c", NODE_TWO_YEARS_AGO, "kvorum"]
     try:
