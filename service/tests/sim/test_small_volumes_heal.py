@@ -7,6 +7,7 @@ import pytest
 from kvorum.cluster.copies import Differences
 from kvorum.config.settings import Mvcc, Settings
 from kvorum.core.codec import encode_delete, encode_set
+from kvorum.core.errors import OutOfSpaceError
 from kvorum.rebuild.rejoiner import WATCH_S
 from kvorum.rebuild.report import Phase
 from kvorum_sim.linearizability import Outcome
@@ -110,6 +111,29 @@ def test_full_node_keeps_data_that_may_be_needed(doubt):
         await keeps_its_data(world)
 
     play(story)
+
+
+def test_node_that_has_caught_up_without_the_snapshot_keeps_its_data():
+    """The snapshot has met a full disk, but the next leader still has the entries."""
+
+    async def refuse():
+        raise OutOfSpaceError("no room for a second store")
+
+    async def story(stage, world):
+        world.crash(0)
+        await write(world, encode_set(b"", b"missed", b"1"))
+        leader = stage.leader
+        leader.consensus.applier.flush_now()
+        await asyncio.sleep(1)
+        leader.consensus.compact_log()
+        node = world.start(0)
+        node.staging.begin = refuse
+        await world.until(lambda: node.consensus.snapshots.lacks_space, within_s=30, what="a snapshot to fail")
+        await leader.cluster.membership.handover.hand_over(3 - leader.node_id, why="manual")
+        await stage.judge_keys()
+        await keeps_its_data(world)
+
+    play(story, SmallVolume(32 * MIB))
 
 
 def test_volume_below_the_default_reserve_takes_a_rebuild():

@@ -140,8 +140,8 @@ class Snapshots:
         """While a `replacement` has the staging area: the index after which it needs the log."""
         self.was_offered = False
         """Whether the leader has offered a snapshot during that time."""
-        self.lacks_space = False
-        """Whether the last snapshot that this node has drawn from an offer has met a full disk."""
+        self._lacked_space_at: Index | None = None
+        """The applied index at which the last offered snapshot has met a full disk."""
         self.durations = {step: LatencyHistogram(0.1, 12) for step in ("send", "receive", "install")}
         """Of what succeeded; whoever sends waits for whoever receives."""
         self.sent_total = 0
@@ -354,6 +354,11 @@ class Snapshots:
 
     # --- receiving ---
 
+    @property
+    def lacks_space(self) -> bool:
+        """Whether the last offered snapshot has met a full disk, and this node has not got on since."""
+        return self._lacked_space_at == self._standing.applied_index
+
     def offer_received(self, peer: NodeId, payload: bytes) -> None:
         """The leader offers a snapshot: fetch it, one at a time."""
         _unpack(_OFFER, payload)
@@ -367,12 +372,11 @@ class Snapshots:
         standing, index = self._standing, 0
         try:
             index = await self._fetch_and_install(peer)
-            self.lacks_space = False
         except (RemoteError, StorageFailedError) as error:
             # Safety: once the switch to the new store has begun, nobody may go on as if the install had failed.
             if self._switching:
                 raise
-            self.lacks_space = isinstance(error, OutOfSpaceError)
+            self._lacked_space_at = standing.applied_index if isinstance(error, OutOfSpaceError) else None
             self._logger.warning("no snapshot this time", peer=peer, reason=str(error))
         except asyncio.CancelledError:
             if not self._switching:
