@@ -117,7 +117,8 @@ def test_node_that_has_caught_up_without_the_snapshot_keeps_its_data():
     """The snapshot has met a full disk, but the next leader still has the entries."""
 
     async def refuse():
-        raise OutOfSpaceError("no room for a second store")
+        msg = "no room for a second store"
+        raise OutOfSpaceError(msg)
 
     async def story(stage, world):
         world.crash(0)
