@@ -75,13 +75,15 @@ class Rejoiner:
             room_bytes = max(room_bytes, standing.space.plan.only_store_may_take_bytes)
         others = [voter for voter in standing.members.voters if voter != standing.node_id]
         answers = [await self._rebuilder.ask(voter, begin=False) for voter in others]
-        # Safety: nothing is awaited from here on, so this node acknowledges no entry after the check.
         if self._is_trapped():
-            reports = [answer for answer in answers if isinstance(answer, Report)]
-            if flaw := self._own_flaw() or self._flaw_of_peers(reports, room_bytes):
-                self._keep_data(flaw)
-            else:
-                self._give_data_up()
+            self._decide([answer for answer in answers if isinstance(answer, Report)], room_bytes)
+
+    def _decide(self, reports: list[Report], room_bytes: float) -> None:
+        """Safety: nothing is awaited here, so this node acknowledges no entry after the check."""
+        if flaw := self._own_flaw() or self._flaw_of_peers(reports, room_bytes):
+            self._keep_data(flaw)
+        else:
+            self._give_data_up()
 
     def _own_flaw(self) -> str | None:
         algorithm = self._consensus.settings.algorithm
