@@ -304,10 +304,7 @@ class Line:
         """Apply the next changes. ``news`` has the keys that are worth a look; returns whether there are any."""
         heads = self._heads
         if self._claim and self._claim.committed_version == heads.version + 1:  # nobody else has written in between
-            changes: list[tuple[bytes, Any]] = [
-                pair for span in heads.spans for pair in self._claim.overlay.between("default", *span)
-            ]
-            heads.version += 1
+            changes, heads.version = _writes_in(self._claim, heads.spans), heads.version + 1
         else:
             events, heads.version = await watch.poll(self._ranges, heads.version, wait_s)
             changes = [(event.key, event.value) for event in events if event.type != "clear"]
@@ -343,3 +340,8 @@ class Line:
         self._watch = None
         self._heads.forget()
         self._is_current, self._dry = False, set()
+
+
+def _writes_in(tr: Transaction, spans: list[tuple[bytes, bytes]]) -> list[tuple[bytes, Any]]:
+    """The keys that a transaction sets in these ranges, with their values; and those that it deletes, with None."""
+    return [pair for span in spans for pair in tr.overlay.between("default", *span)]
