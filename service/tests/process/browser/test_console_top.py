@@ -42,7 +42,7 @@ def test_administrator_sees_clients_keys_and_conflicts(ops, nodes, root):
     """Markup in a key stays text."""
     with conflicts(nodes, root):
         ops.follow("Top")
-        expect(ops.cell("shop · ", "Busiest keys")).to_contain_text(MARKUP)
+        expect(ops.row("shop · ").filter(has_text=MARKUP)).to_have_count(1)
         ops.inspect("top")
         ops.button("Conflicts").click()
         expect(ops.cell(MARKUP, "Mostly by")).to_contain_text("shop · ")
