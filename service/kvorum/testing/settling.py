@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from kvorum import __version__
-from kvorum.core.cluster_version import FLOOR, NEWEST
+from kvorum.core.cluster_version import BASE, FLOOR, NEWEST
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -25,9 +25,11 @@ def is_settled(pages: Sequence[dict[str, Any]]) -> bool:
 
 
 def _version_will_rise(leader: dict[str, Any]) -> bool:
-    # How far another release goes above the floor is not known here.
-    may_reach_newest = leader["version"] == __version__ and "cluster_version_held_back_by" not in leader
-    return bool(leader["cluster_version"] < (NEWEST if may_reach_newest else FLOOR))
+    version: int = leader["cluster_version"]
+    is_held_back = "cluster_version_held_back_by" in leader
+    if leader["version"] != __version__:  # how far it goes is not known here, but it gets there in one step
+        return version == BASE and not is_held_back
+    return version < (FLOOR if is_held_back else NEWEST)
 
 
 def _has_joined(page: dict[str, Any], seat: dict[str, Any], leader: dict[str, Any]) -> bool:
