@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from kvorum.core.cluster_version import EXACT, EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
+from kvorum.core.cluster_version import EXACT
 from kvorum.core.codec import STEP_ITEMS, encode_commit
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import (
@@ -12,7 +12,6 @@ from kvorum.core.operations import (
     ATOMIC_KINDS,
     DEFAULT_FAMILY,
     INCREMENT_KINDS,
-    LOOKUP_KINDS,
     AtomicCommit,
     KeyRange,
     Mutation,
@@ -80,11 +79,6 @@ _KINDS: Final = {
     b"EXPIRE": MutationKind.EXPIRE,
     b"ADD_TO_COUNTER": MutationKind.ADD_TO_COUNTER,
 }
-_SINCE: Final = dict.fromkeys(LOOKUP_KINDS, RESULTS) | {
-    MutationKind.ADD_TO_COUNTER: ONE_REQUEST,
-    MutationKind.INCREMENT_QUIET: EXACT,
-}
-"""The cluster version that each of these kinds needs."""
 _WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
 _COUNTING: Final = (*INCREMENT_KINDS, MutationKind.ADD_TO_COUNTER)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
@@ -219,7 +213,7 @@ def judge_commit(request: Request, settings: ThriftSettings, cluster_version: in
     Raises:
         RequestRefusedError: The first check that failed.
     """
-    mutations, operations, plain_bytes = yield from _take_plain(_items(request.operations), settings, cluster_version)
+    mutations, operations, plain_bytes = yield from _take_plain(_items(request.operations), settings)
     read_version, conflict_keys = request.read_version, tuple(_items(request.read_conflict_keys))
     conflict_ranges: tuple[KeyRange, ...] = ()
     if request.read_conflict_ranges:
@@ -237,15 +231,13 @@ def judge_commit(request: Request, settings: ThriftSettings, cluster_version: in
         conflict_ranges = tuple((yield from merged(conflict_ranges)))
     for done, (i, operation) in enumerate(operations):
         made = _mutation(i, operation, _family(i, operation), cluster_version)
-        mutations[i] = bind_checked(made, operation.lease_id, operation.ttl_ms, cluster_version, f"operations[{i}].")
+        mutations[i] = bind_checked(made, operation.lease_id, operation.ttl_ms, f"operations[{i}].")
         if done % STEP_ITEMS == _LAST:
             yield
     return _new(AtomicCommit, (read_version, tuple(mutations), conflict_keys, conflict_ranges, identity is None))
 
 
-def _take_plain(
-    operations: Sequence[Request], settings: ThriftSettings, cluster_version: int
-) -> Steps[tuple[list[Any], _Numbered, int]]:
+def _take_plain(operations: Sequence[Request], settings: ThriftSettings) -> Steps[tuple[list[Any], _Numbered, int]]:
     """
     Make mutations of the sets, deletes and increments that no check can refuse, which most operations are.
 
@@ -265,12 +257,7 @@ def _take_plain(
             elif name == DELETE:
                 made = _new(Mutation, (MutationKind.DELETE, DEFAULT_FAMILY, key, b""))
                 total += len(key)
-            elif (
-                name == INCREMENT
-                and value is not None
-                and len(value) == COUNTER_BYTES <= value_max
-                and cluster_version >= RESULTS
-            ):
+            elif name == INCREMENT and value is not None and len(value) == COUNTER_BYTES <= value_max:
                 made = _new(Mutation, (MutationKind.INCREMENT, DEFAULT_FAMILY, key, value))
                 total += len(key) + len(value)
         mutations.append(made)
@@ -360,8 +347,8 @@ def _mutation(index: int, operation: Request, family: bytes, cluster_version: in
         text = f"operations[{index}]: unknown operation type; allowed: {b', '.join(_KINDS).decode()}"
         refuse(ErrorCode.INVALID_OPERATION, text)
     name = operation.type.decode()
-    if kind in _SINCE:
-        check_cluster_version(cluster_version, _SINCE[kind], name)
+    if kind == MutationKind.INCREMENT_QUIET:
+        check_cluster_version(cluster_version, EXACT, name)
     if kind in _WITHOUT_VALUE:
         return Mutation(kind, family, key)
     if value is None:
@@ -371,13 +358,10 @@ def _mutation(index: int, operation: Request, family: bytes, cluster_version: in
         check_stamp(key, f"operations[{index}].key")
     elif kind == MutationKind.VERSIONSTAMPED_VALUE:
         check_stamp(value, f"operations[{index}].value")
-    elif kind == MutationKind.CLEAR_RANGE:
-        check_cluster_version(cluster_version, EXTENDED_OPERATIONS, name)
     elif kind in _COUNTING and len(value) != COUNTER_BYTES:
         text = f"operations[{index}]: {name} takes a signed integer of {COUNTER_BYTES} bytes, not of {len(value)}"
         refuse(ErrorCode.INVALID_OPERATION, text)
     elif kind in ATOMIC_KINDS:
-        check_cluster_version(cluster_version, EXTENDED_OPERATIONS, name)
         if kind in _INTEGERS and not 0 < len(value) <= _INTEGER_BYTES_MAX:
             text = f"operations[{index}]: {name} takes an integer of 1 to {_INTEGER_BYTES_MAX} bytes, not {len(value)}"
             refuse(ErrorCode.INVALID_OPERATION, text)

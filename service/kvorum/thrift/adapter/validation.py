@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
 from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.limits import FAMILY_BYTES_MAX, KEY_TTL_MS_MAX, KEY_TTL_MS_MIN, TTL_MS_MAX, TTL_MS_MIN
 from kvorum.core.operations import (
@@ -122,9 +121,7 @@ def checked_lease(lease_id: int, path: str = "lease_id") -> int:
     return lease_id
 
 
-def bind_checked(
-    mutation: Mutation, lease_id: int | None, ttl_ms: int | None, cluster_version: int, path: str = ""
-) -> Mutation:
+def bind_checked(mutation: Mutation, lease_id: int | None, ttl_ms: int | None, path: str = "") -> Mutation:
     """The mutation with what its key is to end with, if anything."""
     if lease_id is None and ttl_ms is None:
         return mutation
@@ -133,15 +130,12 @@ def bind_checked(
     if mutation.kind not in BINDABLE_KINDS and (lease_id is not None or mutation.kind not in TIMED_KINDS):
         text = f"{path}lease_id and ttl_ms go with a key that is set, ttl_ms also with INCREMENT and EXPIRE"
         refuse(ErrorCode.INVALID_OPERATION, text)
-    check_cluster_version(cluster_version, EXTENDED_OPERATIONS, "a key that ends by itself")
     if lease_id is not None:
         return bound(mutation, lease_id=checked_lease(lease_id, f"{path}lease_id"))
     assert ttl_ms is not None
     if not KEY_TTL_MS_MIN <= ttl_ms <= KEY_TTL_MS_MAX:
         text = f"{path}ttl_ms is {ttl_ms}; allowed are {KEY_TTL_MS_MIN} (0.1 s) to {KEY_TTL_MS_MAX} (ten years)"
         refuse(ErrorCode.INVALID_ARGUMENT, text)
-    if not TTL_MS_MIN <= ttl_ms <= TTL_MS_MAX:
-        check_cluster_version(cluster_version, RESULTS, "a time to live below a second or above a year")
     return bound(mutation, ttl_ms=ttl_ms)
 
 

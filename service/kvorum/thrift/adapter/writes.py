@@ -72,7 +72,7 @@ class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
         self.request = None
         if lease_id is not None or ttl_ms is not None:
             mutation = Mutation(MutationKind.SET, family, key, value)
-            body = encode_operation(bind_checked(mutation, lease_id, ttl_ms, edge.state.cluster_version))
+            body = encode_operation(bind_checked(mutation, lease_id, ttl_ms))
             return body if identity is None else identified(body, *identity)
         return encode_set(family, key, value) if identity is None else identify_set(family, key, value, *identity)
 

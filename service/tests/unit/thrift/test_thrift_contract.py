@@ -335,8 +335,6 @@ def op(kind: str, key: bytes = b"k", value: bytes | None = None, family: str | N
 COMMIT_REFUSALS = [
     ([op("upsert", b"k", b"v")], {}, ErrorCode.INVALID_OPERATION, "operations[0]"),
     ([op("SET", b"k", b"v")], {}, ErrorCode.INVALID_OPERATION, "unknown"),
-    ([op("CLEAR_RANGE", b"", b"")], {}, ErrorCode.UNAVAILABLE, "CLEAR_RANGE needs cluster version 3"),
-    ([op("ADD", b"k", b"1")], {}, ErrorCode.UNAVAILABLE, "ADD needs cluster version 3, and this cluster is at 1"),
     ([op("delete"), op("set")], {}, ErrorCode.INVALID_OPERATION, "operations[1]: missing value"),
     ([op("SET_VERSIONSTAMPED_KEY", TEN)], {}, ErrorCode.INVALID_OPERATION, "missing value"),
     ([op("SET_VERSIONSTAMPED_VALUE", b"k")], {}, ErrorCode.INVALID_OPERATION, "missing value prefix"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.cluster_version import DOWNTIME
-from kvorum.core.limits import GET_MANY_KEYS_MAX, KEY_TTL_MS_MAX, LISTED_KEYS_MAX, TTL_MS_MAX
+from kvorum.core.limits import GET_MANY_KEYS_MAX, KEY_TTL_MS_MAX, LISTED_KEYS_MAX
 from kvorum.security.accounts import Account, Grant
 from kvorum_idl import Operation
 from tests.support.edge_calls import ONE, close, commit, rise
@@ -20,14 +20,11 @@ NEEDS = {
 }
 
 
-async def test_nothing_new_enters_the_log_of_an_earlier_cluster_version(edge, line):
-    """The refusal names the version."""
+async def test_time_to_live_is_not_read_before_old_data_has_risen(edge, line):
+    """Such a store does not know the lease of a key. The refusal names the version."""
     rise(edge, DOWNTIME)
-    replies = [await commit(line, Operation(name, b"k", ONE)) for name in NEEDS]
-    replies += [await line.call("setKey", key=b"k", value=b"", ttl_ms=ms) for ms in (999, TTL_MS_MAX + 1)]
-    replies.append(await line.call("getMany", keys=[b"k"], with_ttl=True))
-    assert {(each.error_code, "needs cluster version 7" in each.error) for each in replies} == {("UNAVAILABLE", True)}
-    assert not edge.routing.proposed
+    reply = await line.call("getMany", keys=[b"k"], with_ttl=True)
+    assert (reply.error_code, "needs cluster version 7" in reply.error) == ("UNAVAILABLE", True)
 
 
 @pytest.mark.parametrize("name", NEEDS)

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.core.cluster_version import RESULTS
+from kvorum.core.cluster_version import NEWEST
 from kvorum.core.codec import decode_operation, encode_operation
 from kvorum.core.errors import RequestRefusedError
 from kvorum.core.steps import finished
@@ -26,11 +26,11 @@ OPERATIONS = st.fixed_dictionaries(
 )
 
 
-def judged(operations, family, limits=LIMITS, cluster_version=7):
+def judged(operations, family, limits=LIMITS):
     made = [tuple_type(Operation)(**operation, column_family=family) for operation in operations]
     request = tuple_type(AtomicCommitRequest)(1, made, [b"k"], 60, None, None, None, None, None, appended=False)
     try:
-        commit = finished(judge_commit(request, limits, cluster_version))
+        commit = finished(judge_commit(request, limits, NEWEST))
     except RequestRefusedError as refused:
         return refused.refusal.code, str(refused)
     assert decode_operation(encode_operation(commit)) == commit
@@ -45,12 +45,11 @@ def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(opera
     assert judged(operations, b"") == judged(operations, b"default")
 
 
-@pytest.mark.parametrize("cluster_version", [RESULTS - 1, RESULTS])
 @pytest.mark.parametrize(
     "limits", [ThriftSettings(), ThriftSettings(value_bytes_max=7), ThriftSettings(transaction_bytes_max=9)]
 )
 @pytest.mark.parametrize("value", [None, bytes(7), bytes(8), bytes(9)])
-def test_addition_is_judged_alike_whether_or_not_it_names_the_default_family(value, limits, cluster_version):
+def test_addition_is_judged_alike_whether_or_not_it_names_the_default_family(value, limits):
     """An addition takes the short way only where no check could refuse it."""
     operations = [{"type": b"INCREMENT", "key": b"a", "value": value, "lease_id": None, "ttl_ms": None}]
-    assert judged(operations, b"", limits, cluster_version) == judged(operations, b"default", limits, cluster_version)
+    assert judged(operations, b"", limits) == judged(operations, b"default", limits)
