@@ -107,7 +107,7 @@ def names_a_lost_pod(release: Release, console: str, ordinal: int) -> None:
 
     def named() -> None:
         problems = ask(console, "cluster")["problems"]
-        if not any(each["runbook"] == "KvorumMembersDown" and f"Node {ordinal} " in each["text"] for each in problems):
+        if not any(each["runbook"] == "KvorumMembersDown" and f"node {ordinal} " in each["text"] for each in problems):
             not_yet(str(problems))
 
     try:

@@ -45,11 +45,11 @@ from kvorum.kubernetes.keys import Keys
 from kvorum.kubernetes.reviews import Reviews
 from kvorum.kubernetes.scaler import Scaler
 from kvorum.observe.pauses import CollectorPauses
-from kvorum.observe.sickness import advise_on_damage, advise_on_fatal_damage
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum.security.access import proof_of_account
 from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.space.watch import LOOK_S
+from kvorum.status.advice import advise_on_damage, advise_on_fatal_damage
 from kvorum.storage import layout
 from kvorum.storage.peer_notes import PeerNotesFile
 from kvorum.storage.rocksdb import must_not_be_stopped
@@ -144,7 +144,7 @@ class Node:
         self.scaler = self._make_scaler()
         self._peer_notes = PeerNotesFile(self.directory, self._logger)
         self.scheduler = Scheduler(monotonic, loop.call_soon)
-        advice = advise_on_damage(settings.pod, settings.node_id)
+        advice = advise_on_damage(settings.pod, settings.node_id, settings.advertise_endpoint)
         self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log), advice, self._logger)
         dependencies = self._dependencies()
         self.consensus, self.cluster, self.routing, self.cache = self._make_rooms(dependencies)
@@ -183,7 +183,7 @@ class Node:
             return None
         api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
         scaler = Scaler(settings, settings.pod, api, self._loop, monotonic, random.Random())
-        scaler.is_certificate_unusable = self.is_certificate_unusable
+        scaler.findings = partial(reports.findings, self)
         return scaler
 
     def _make_rooms(self, dependencies: Dependencies) -> Rooms:
@@ -386,8 +386,6 @@ class Node:
         self.scan = create_scan(self, interval_s, self._wall_ms, self._logger)
         handlers[frames.SCAN] = self.scan.note_received
         self.cluster.membership.differences = self.scan.differences
-        if self.scaler is not None:
-            self.scan.on_difference = partial(self.scaler.events.add, "ReplicasDiffer", warning=True)
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
@@ -500,10 +498,6 @@ class Node:
             self.files.check()
             if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
                 self.consensus.upkeep.finish(LAST_SWEEP_S)
-
-    def is_certificate_unusable(self) -> bool:
-        """Whether this node has a certificate that it cannot use."""
-        return self.encryption is not None and self.encryption.credentials.is_bad
 
     def _wanted(self, node_id: NodeId) -> bool:
         """Whether the StatefulSet would add a removed member again at once."""

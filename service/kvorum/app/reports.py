@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, cast
 
 import kvorum
 from kvorum.app.administration.last_backup import BackupRecord, restored_from
@@ -20,9 +20,12 @@ from kvorum.cache.metrics import cache_metrics
 from kvorum.consensus.metrics import consensus_metrics
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.observe.metrics import render
+from kvorum.status.page import page_of_report
 from kvorum.thrift.metrics import edge_metrics
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from kvorum.app.administration.declared_access import DeclaredAccess
     from kvorum.app.encryption import Encryption
     from kvorum.cache.service import CacheService
@@ -38,6 +41,7 @@ if TYPE_CHECKING:
     from kvorum.restore.at_startup import Restoring
     from kvorum.space.watch import SpaceWatch
     from kvorum.statemachine.executor import KvStoreExecutor
+    from kvorum.status.page import AccessPart, Page, Space
     from kvorum.storage.data_directory import DataDirectory
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -68,9 +72,10 @@ class Parts(Protocol):
     declared: DeclaredAccess | None
     restoring: Restoring | None
 
-    def is_certificate_unusable(self) -> bool:
-        """Whether the node's certificate cannot be used."""
-        ...
+
+class _Reporting(Protocol):
+    def status(self) -> Mapping[str, object]:
+        """Some fields of the page."""
 
 
 def metrics(node: Parts) -> bytes:
@@ -118,78 +123,69 @@ def _metrics_show_names(node: Parts) -> bool:
     return names == "always" or (names == "open" and not node.server.edge.access.closed)
 
 
-def _inodes(node: Parts) -> dict[str, bool]:
-    is_cause = not node.consensus.standing.has_space and node.space.lacks_inodes()
-    return {"lacks_inodes": True} if is_cause else {}
-
-
-def status(node: Parts) -> dict[str, object]:
-    """What `GET /status` answers: what `kvorum status` shows, for this node."""
-    warning = ALGORITHMS[node.settings.consensus.algorithm].warning
-    report = node.consensus.status.report()
-    return {
-        "node_id": report.node_id,
+def status(node: Parts) -> Page:
+    """What `GET /status` answers."""
+    standing, server = node.consensus.standing, node.server
+    page: Page = {
+        **page_of_report(node.consensus.status.report()),
         "version": kvorum.__version__,
-        "cluster_id": (node.consensus.standing.cluster_id or b"").hex(),
-        "cluster_version": node.consensus.standing.cluster_version,
+        "cluster_version": standing.cluster_version,
         "algorithm": node.settings.consensus.algorithm,
         "engine": node.directory.engine,
         "read_consistency": node.settings.reads.consistency_level,
-        **_inodes(node),
-        **({"warning": warning} if warning else {}),
         "incarnation": f"{node.directory.incarnation:016x}",
-        "role": report.role,
-        "membership": node.consensus.standing.membership,
-        "term": report.term,
-        "leader_id": report.leader_id,
-        "leader_endpoint": report.leader_endpoint,
-        "commit_index": report.commit_index,
-        "applied_index": report.applied_index,
-        "uptime_seconds": int(report.uptime_s),
-        "members": [
-            {
-                "node_id": member.node_id,
-                "client_endpoint": member.client_endpoint,
-                "voter": member.voter,
-                "health": member.health,
-                "sickness": member.sickness,
-                "aside": member.aside,
-                "is_leader": member.is_leader,
-                "last_contact_s": member.last_contact_age_s,
-            }
-            for member in report.members
-        ],
+        "membership": standing.membership,
         "connections": {
-            "open": node.server.connection_count,
-            "limit": node.server.settings.connections_max,
-            "set_by": node.server.settings.connections_set_by,
+            "open": server.connection_count,
+            "limit": server.settings.connections_max,
+            "set_by": server.settings.connections_set_by,
         },
-        "certificate_unusable": node.is_certificate_unusable(),
+        "limits_used": node.executor.limits_used(),
+        "space": _space(node),
         "checks": dict(node.consensus.status.readiness()),
-        "stopping": node.consensus.standing.stops_soon,
-        **node.backups.status(),
-        **_status_of_data(node),
-        **node.cluster.status(),
-        **(node.restoring.status() if node.restoring is not None else {}),
-        **({"access": node.declared.status()} if node.declared is not None else {}),
-        **(
-            {"advice": node.consensus.standing.advice}
-            if node.consensus.standing.advice and report.leader_id is None
-            else {}
-        ),
-        **({"kubernetes": node.scaler.status()} if node.scaler is not None else {}),
+        "stopping": standing.stops_soon,
+        **findings(node),
+        **_of_parts(node.backups, node.cluster, node.restoring),
     }
-
-
-def _status_of_data(node: Parts) -> dict[str, object]:
-    """Where the data has come from, and whether it is sound."""
-    status: dict[str, object] = {}
     with node.damage.tolerated():
-        status = restored_from(node.stores.engine, node.consensus.standing.cluster_id)
-    for part in (node.damage, node.scan, node.rebuilder):
-        if part is not None:
-            status |= part.status()
-    return status
+        page |= cast("Page", restored_from(node.stores.engine, standing.cluster_id))
+    if warning := ALGORITHMS[node.settings.consensus.algorithm].warning:
+        page["warning"] = warning
+    if not standing.has_space and node.space.lacks_inodes():
+        page["lacks_inodes"] = True
+    if standing.advice and page["leader_id"] is None:
+        page["advice"] = standing.advice
+    if node.declared is not None:
+        page["access"] = cast("AccessPart", node.declared.status())
+    if node.scaler is not None:
+        page["kubernetes"] = node.scaler.status()
+    return page
+
+
+def findings(node: Parts) -> Page:
+    """The part of the page that says whether the node's data and its certificates are sound."""
+    page = _of_parts(node.damage, node.scan, node.rebuilder)
+    page["certificate_unusable"] = node.encryption is not None and node.encryption.credentials.is_bad
+    if node.encryption is not None:
+        expires = node.encryption.credentials.expires
+        page["certificates_expire_ms"] = {file: int(moment * 1000) for file, moment in expires.items()}
+    return page
+
+
+def _of_parts(*parts: _Reporting | None) -> Page:
+    return cast("Page", {name: value for part in parts if part is not None for name, value in part.status().items()})
+
+
+def _space(node: Parts) -> Space:
+    reserve, disk = node.consensus.proposals.reserve, node.space.gauge.disks().directory
+    return {
+        "store_bytes": node.stores.engine.statistics().bytes_on_disk,
+        "quota_bytes": node.space.plan.quota_bytes,
+        "reserve_bytes": reserve.size_bytes,
+        "reserve_left_bytes": reserve.left_bytes,
+        "volume_bytes": disk.total_bytes,
+        "volume_free_bytes": disk.free_bytes,
+    }
 
 
 def sizes(node: Parts) -> dict[str, int]:

@@ -28,7 +28,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.integrity.damage import with_advice
 from kvorum.observe.logging import configure_logging, stop_logging
-from kvorum.observe.sickness import advise_for_place, advise_on_fatal_damage
+from kvorum.status.advice import advise_for_place, advise_on_fatal_damage
 from kvorum.storage.ownership import hand_over_to_parent, make_directories
 from kvorum.storage.pin import explained
 

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
+
+from kvorum.status.advice import Site, runbook_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Mapping
 
-_RUNBOOK: Final = "docs/operations/runbooks.md#kvorumreplicasdiffer"
+    from kvorum.status.survey import Survey
+
+_RUNBOOK: Final = runbook_of("KvorumReplicasDiffer")
 _UNMARKED: Final = (
     ". No scan has found that yet, so the node still serves. While it leads, a rebuild of another node copies its data"
 )
@@ -19,8 +23,8 @@ class Minority:
     """The default describes equal replicas."""
 
     leader: int | None = None
-    endpoints: dict[int, str] = field(default_factory=dict)
-    differs: bool = False
+    site: Site = field(default_factory=Site)
+    hashes: Mapping[int, str] = field(default_factory=dict)
     majority: list[int] = field(default_factory=list)
     """The voters that agree, if they are a majority."""
     outvoted: list[int] = field(default_factory=list)
@@ -28,46 +32,36 @@ class Minority:
     """The nodes that a scan has outvoted."""
 
     @classmethod
-    def of(cls, hashes: Mapping[str, str], pages: Mapping[str, Mapping[str, Any]]) -> Minority:
-        """Both by endpoint. As in a scan, a marked node counts for no majority."""
-        newest = max(pages.values(), key=lambda page: (page.get("term", 0), page.get("leader_id") is not None))
-        endpoints = {pages[endpoint].get("node_id", 0): endpoint for endpoint in hashes}
-        by_node = {node_id: hashes[endpoint] for node_id, endpoint in sorted(endpoints.items())}
-        marked = [node_id for node_id in by_node if "damage" in pages[endpoints[node_id]]]
-        majority = _majority(by_node, marked, newest.get("members", ()))
-        return cls(
-            leader=newest.get("leader_id"),
-            endpoints=endpoints,
-            differs=len(set(hashes.values())) > 1,
-            majority=majority,
-            outvoted=[node_id for node_id in by_node if majority and by_node[node_id] != by_node[majority[0]]],
-            marked=marked,
-        )
+    def of(cls, hashes: Mapping[int, str], survey: Survey) -> Minority:
+        """As in a scan, a marked node counts for no majority."""
+        marked = [node.node_id for node in survey.nodes if node.node_id in hashes and "damage" in node.page]
+        majority = _majority(hashes, marked, [node.node_id for node in survey.members if node.seat["voter"]])
+        outvoted = [node_id for node_id in sorted(hashes) if majority and hashes[node_id] != hashes[majority[0]]]
+        return cls(survey.best.get("leader_id"), survey.site, hashes, majority, outvoted, marked)
 
     def advice(self) -> list[str]:
         """Nothing if all is well."""
-        if not self.differs:
-            text = "stays marked as outvoted until the next scan finds it equal, or until kvorum member rebuild"
-            return [f"node {node_id} {text} {node_id}" for node_id in self.marked]
+        if len(set(self.hashes.values())) <= 1:
+            text = "stays marked as outvoted until the next scan finds it equal. To end that sooner,"
+            return [f"node {node_id} {text} {self.site.rebuild(node_id)}" for node_id in self.marked]
         leads = "no node leads" if self.leader is None else f"node {self.leader} leads"
         lines = [f"a scan has outvoted node {node_id}" for node_id in self.marked if node_id not in self.outvoted]
-        if not self.majority:
-            return [*lines, f"no majority agrees, and {leads}", f"next: save a backup from each node. See {_RUNBOOK}"]
         for node_id in self.outvoted:
             effect = "" if node_id in self.marked else _UNMARKED
             lines.append(f"node {node_id} is outvoted by the majority{effect}")
-        return [*lines, leads, *(f"next: {step}" for step in self._steps()), f"see {_RUNBOOK}"]
+        lines.append(leads if self.majority else f"no majority agrees, and {leads}")
+        return [*lines, *(f"next: {step}" for step in self._steps()), f"see {_RUNBOOK}"]
 
     def _steps(self) -> list[str]:
-        steps = [f"kvorum leader move {self.majority[0]}"] if self.leader in self.outvoted else []
-        for node_id in self.outvoted:
-            save = f"kvorum snapshot save node-{node_id}.snapshot --endpoints {self.endpoints[node_id]}"
-            steps += [f"{save} (node {node_id} may hold the only right copy)", f"kvorum member rebuild {node_id}"]
-        return steps
+        if not self.majority:
+            return [self.site.save(node_id) for node_id in sorted(self.hashes)]
+        heir = self.majority[0]
+        steps = [self.site.run(heir, "leader", "move", str(heir))] if self.leader in self.outvoted else []
+        why = "That node may hold the only right copy"
+        return steps + [f"{self.site.save_and_rebuild(node_id)}. {why}" for node_id in self.outvoted]
 
 
-def _majority(hashes: Mapping[int, str], marked: list[int], members: Iterable[Mapping[str, Any]]) -> list[int]:
-    voters = [member["node_id"] for member in members if member["voter"]]
+def _majority(hashes: Mapping[int, str], marked: list[int], voters: list[int]) -> list[int]:
     groups: dict[str, list[int]] = {}
     for node_id in sorted(set(voters).intersection(hashes).difference(marked)):
         groups.setdefault(hashes[node_id], []).append(node_id)

@@ -8,29 +8,31 @@ import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import TYPE_CHECKING, Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from kvorum.cli import status_pages
 from kvorum.cli._outsiders import find_outsiders
-from kvorum.cli._soundness import difference_lines
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import note, print_json, say_waiting
-from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
+from kvorum.cli.status_pages import must_be_one_cluster, options_of, read_pages
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
-from kvorum.observe import obstacles
-from kvorum.observe.placement import Placement, describe_placement
 from kvorum.security.access import CHECK_PREFIX
+from kvorum.status import access as access_rules
+from kvorum.status import placement as placement_rules
+from kvorum.status.problems import diagnose
+from kvorum.status.soundness import of_differences
+from kvorum.status.survey import Survey
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kvorum.cli.nodes import Node
+    from kvorum.status.page import Page, Placement
     from kvorum_client import Member, NodeStatus
 
 PAUSE_S: Final = 0.25
@@ -83,12 +85,11 @@ def _verdict(reports: list[Report], failed: int, flaws: list[str]) -> str:
 
 
 async def _why_no_leader(nodes: list[Node]) -> str:
-    """How many nodes answer, and below that what each node waits for."""
+    """How many nodes answer, and below that the problems that their pages show."""
     problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
-    lines = [without_leader(nodes) + problem]
-    for endpoint, page in (await read_pages(nodes)).items():
-        lines += obstacles.reasons(endpoint, page)
-    return "\n".join(lines)
+    pages = await read_pages(nodes)
+    found = diagnose(pages.values(), time.time() * 1000) if pages else ()
+    return "\n".join([without_leader(nodes) + problem, *map(str, found)])
 
 
 async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
@@ -217,18 +218,21 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     return list(check.reports.values())
 
 
-def _note_differences(reports: list[Report], pages: Mapping[str, Mapping[str, Any]]) -> None:
+def _note_differences(reports: list[Report], pages: Mapping[str, Page]) -> None:
     """A difference counts against every voter: a scan cannot tell who is right."""
     for report in reports:
         if report.member.voter:
-            report.problems += difference_lines(pages)
+            report.problems += dict.fromkeys(problem.text for problem in of_differences(Survey(pages.values())))
 
 
 async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, list[str]]:
     """Whether the cluster is closed, and its problems with access; a node that has just started gets time for them."""
     deadline = time.monotonic() + min(REACH_S, timeout_s)
     while True:
-        closed, problems = status_pages.access(await read_pages(await asked.find_nodes()))
+        nodes = await asked.find_nodes()
+        survey = Survey((await read_pages(nodes)).values(), options_of(asked.target, nodes))
+        closed = access_rules.is_closed(survey)
+        problems = [f"{problem.text}; {problem.way_out}" for problem in access_rules.problems(survey)]
         if closed is None:
             problems.append("no node says whether the cluster is closed; their HTTP ports must be reachable from here")
         if not problems or time.monotonic() >= deadline:
@@ -236,15 +240,13 @@ async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, lis
         await asyncio.sleep(PAUSE_S)
 
 
-def _placement(pages: Mapping[str, Mapping[str, Any]], members: int) -> Placement:
+def _placement(pages: Mapping[str, Page], members: int) -> Placement:
     if not pages and members > 1:  # a single node has no HTTP port
         typer.echo("no HTTP port answers, so the voters' placement is not checked; see --http-endpoints", err=True)
-    return status_pages.find_placement(pages)
+    return placement_rules.find_placement(pages.values())
 
 
-def _name_outsiders(
-    nodes: list[Node], pages: Mapping[str, Mapping[str, Any]], reports: list[Report]
-) -> dict[str, object]:
+def _name_outsiders(nodes: list[Node], pages: Mapping[str, Page], reports: list[Report]) -> dict[str, object]:
     """Name the given nodes that are no members on stderr. Returns the same as fields for JSON."""
     outsiders = find_outsiders(nodes, pages, [report.member for report in reports])
     for endpoint, why in outsiders.items():
@@ -285,6 +287,9 @@ async def check(
         more |= {"placement": placement} if placement else {}
         print_json({"ok": not bad and not flaws, "nodes": list(map(_as_json, reports)), **more, **outsiders})
     else:
-        print(*map(Report.line, reports), *access_lines(closed, flaws), *describe_placement(placement), sep="\n")
+        lines = [*map(Report.line, reports), *access_rules.describe_access(closed=closed)]
+        lines += map("access: {}".format, flaws)
+        risks = placement_rules.problems(Survey(pages.values()))
+        print(*lines, *placement_rules.describe_placement(placement), *risks, sep="\n")
         print(_verdict(reports, len(bad), flaws))
     return ExitCode.FAILED if bad or flaws else ExitCode.DONE

@@ -2,32 +2,23 @@
 
 from __future__ import annotations
 
+import time
 from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli._soundness import damage_lines, difference_lines, rebuild_lines, scan_lines
-from kvorum.cli._status_limits import limit_lines
 from kvorum.cli.declare import command
-from kvorum.cli.last_backup import backup_lines
-from kvorum.cli.members import SILENT_S
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.one_cluster import different_clusters
 from kvorum.cli.output import console, print_json, show_behind
-from kvorum.cli.status_pages import (
-    access,
-    access_lines,
-    cluster_version,
-    find_placement,
-    read_consistency,
-    read_pages,
-)
+from kvorum.cli.status_facts import fact_lines
+from kvorum.cli.status_pages import complete_pages, options_of, read_pages
 from kvorum.cli.target import Target, cluster
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
-from kvorum.observe.obstacles import is_full, reasons
-from kvorum.observe.placement import describe_placement
-from kvorum.observe.sickness import describe_sickness
+from kvorum.status.placement import find_placement
+from kvorum.status.problems import diagnose
+from kvorum.status.survey import CRITICAL, SILENT_S
 from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
@@ -36,10 +27,12 @@ if TYPE_CHECKING:
     from rich.table import Table
 
     from kvorum.cli.nodes import Node
-    from kvorum_client import KvorumError, Member
+    from kvorum.status.page import Page
+    from kvorum.status.survey import Problem
+    from kvorum_client import KvorumError
 
     Answers = Mapping[str, NodeStatus | KvorumError]
-    Pages = Mapping[str, Mapping[str, Any]]
+    Pages = Mapping[str, Page]
 
 
 _STOPPING: Final = "[yellow]stopping[/yellow]"
@@ -99,7 +92,7 @@ async def status(target: Target) -> int:
     """
     Show the role, term and progress of all members. One endpoint is enough to find them.
 
-    A sentence names each sick node, and says why it is sick.
+    Below the table, each problem has a sentence and its way out.
 
     The exit code is 4 if there is no leader, or the leader's disk is full or hangs. It is 1 if the nodes belong to
     different clusters.
@@ -108,12 +101,14 @@ async def status(target: Target) -> int:
     answers = {node.endpoint: node.answer for node in nodes}
     pages = await read_pages(nodes)
     leader = leader_of(answers)
-    problem = different_clusters(pages) or two_leaders(answers)
+    mixed = different_clusters(pages) or two_leaders(answers)
+    complete = await complete_pages(target, nodes, pages)
+    problems = diagnose(complete.values(), time.time() * 1000, options_of(target, nodes), without_leader(nodes))
     if target.json:
-        _print_json(nodes, leader, pages, problem)
+        _print_json(nodes, leader, pages, mixed, problems)
     else:
-        _print_text(nodes, leader, pages, problem)
-    if problem is not None:
+        _print_text(nodes, leader, pages, mixed, problems)
+    if mixed is not None:
         return ExitCode.FAILED
     serves = _leads_beyond_tunnel(nodes) if leader is None else _can_write(leader, pages.get(leader.endpoint, {}))
     return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
@@ -125,108 +120,61 @@ def _leads_beyond_tunnel(nodes: Sequence[Node]) -> bool:
     return view is not None and view.leader_endpoint in _beyond_tunnel(nodes)
 
 
-def _can_write(leader: NodeStatus, page: Mapping[str, Any]) -> bool:
+def _can_write(leader: NodeStatus, page: Page) -> bool:
     """A slow leader still can, but not one whose disk is full or hangs."""
-    return not is_full(page) and leader.sickness != Sickness.FULL and page.get("checks", {}).get("log_writable", True)
+    checks = page.get("checks", {})
+    return leader.sickness != Sickness.FULL and checks.get("disk_space", True) and checks.get("log_writable", True)
 
 
-def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:
+def _print_text(
+    nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, mixed: str | None, problems: list[Problem]
+) -> None:
     _print_table(nodes, pages)
-    versions = cluster_version(pages, None if leader is None else leader.endpoint)
-    facts = [*versions, *read_consistency(pages), *access_lines(*access(pages)), *backup_lines(pages)]
-    facts += scan_lines(pages)
-    facts += describe_placement(find_placement(pages))
-    for line in facts:
-        console().print(line, markup=False, soft_wrap=True)
-    _print_reasons(nodes, leader, pages)
-    for line in limit_lines(nodes, leader, pages):
-        console().print(line, style="yellow", markup=False, soft_wrap=True)
-    for line in (
-        *_sick_lines(nodes, pages),
-        *damage_lines(pages),
-        *rebuild_lines(pages),
-        *difference_lines(pages),
-        *_unready_lines(pages),
-        *_stopping_lines(pages),
-        *_certificate_lines(pages),
-    ):
-        console().print(line, style="yellow", markup=False, soft_wrap=True)
-    if problem is not None:
-        console().print(problem, style="red", markup=False)
-    elif leader is not None:
-        for line in _replaced_lines(nodes, leader):
-            console().print(line, markup=False, soft_wrap=True)
+    terminal = console()
+    for line in (*([] if mixed else _leader_lines(nodes, leader)), *fact_lines(list(pages.values()))):
+        terminal.print(line, markup=False, soft_wrap=True)
+    for problem in problems:
+        style = "red" if problem.level == CRITICAL else "yellow"
+        terminal.print(str(problem), style=style, markup=False, emoji=False, highlight=False, soft_wrap=True)
+    if mixed:
+        terminal.print(mixed, style="red", markup=False)
 
 
-def _as_member(node: Node, nodes: Sequence[Node]) -> Member | None:
-    """The node in its own list of members; if it does not answer, in the list of the peer that knows most."""
-    view = node.answer if isinstance(node.answer, NodeStatus) else newest_view(each.answer for each in nodes)
-    return next((member for member in (view.members if view else ()) if member.node_id == node.node_id), None)
-
-
-def _sick_lines(nodes: Sequence[Node], pages: Pages) -> Iterator[str]:
-    """Nodes go by their own addresses here, because the address that was asked may stand for all of them."""
-    without_inodes = {page["node_id"] for page in pages.values() if page.get("lacks_inodes")}
-    for node in {node.node_id: node for node in nodes}.values():
-        member = _as_member(node, nodes)
-        if member is not None and member.sickness:
-            name = f"node {member.node_id} at {member.kv_endpoint}"
-            lacks_inodes = member.node_id in without_inodes
-            text = describe_sickness(name, member.sickness, aside=member.aside, lacks_inodes=lacks_inodes)
-            yield text if isinstance(node.answer, NodeStatus) else f"{text} Its peers say so."
-
-
-def _certificate_lines(pages: Pages) -> Iterator[str]:
-    for node_id in sorted({page["node_id"] for page in pages.values() if page.get("certificate_unusable")}):
-        yield f"node {node_id} has unusable certificate files; its log says why. Replace the files before any restart"
-
-
-def _unready_lines(pages: Pages) -> Iterator[str]:
-    """The fault tolerance counts votes, but a disruption budget counts Ready pods."""
-    if not find_placement(pages):
+def _leader_lines(nodes: Sequence[Node], leader: NodeStatus | None) -> Iterator[str]:
+    """Explain a table without a leader, or with two."""
+    answers = [node.answer for node in nodes if isinstance(node.answer, NodeStatus)]
+    if leader is None:
+        named = {each.leader_id: each.leader_endpoint for each in answers if each.leader_id is not None}
+        yield from (f"none of these leads; node {node_id} at {place} is said to" for node_id, place in named.items())
         return
-    running = [page for page in pages.values() if "kubernetes" in page and not page.get("stopping")]
-    unready = {page["kubernetes"]["pod"] for page in running if not all(page.get("checks", {}).values())}
-    for pod in sorted(unready):
-        yield f"pod {pod} is not Ready, so the disruption budget can block the drain of another pod's machine"
+    for former in {each.node_id for each in answers if each.role == "leader"} - {leader.node_id}:
+        yield (
+            f"node {former} no longer leads, but has not noticed yet: "
+            f"node {leader.node_id} has replaced it in term {leader.term}"
+        )
 
 
-def _stopping_lines(pages: Pages) -> Iterator[str]:
-    stopping = {page["node_id"]: page.get("kubernetes", {}) for page in pages.values() if page.get("stopping")}
-    for node_id, pod in stopping.items():
-        if missing := ", ".join(pod.get("missing_pods", ())):
-            yield (
-                f"node {node_id} is stopping, but the quorum needs it. "
-                f"Bring pod {missing} back before {pod['stop_deadline']}: then node {node_id} stops anyway"
-            )
-        else:
-            yield f"node {node_id} is stopping"
-
-
-def _replaced_lines(nodes: Sequence[Node], leader: NodeStatus) -> Iterator[str]:
-    for answer in (node.answer for node in nodes):
-        if isinstance(answer, NodeStatus) and answer.role == "leader" and answer.node_id != leader.node_id:
-            yield (
-                f"node {answer.node_id} no longer leads, but has not noticed yet: "
-                f"node {leader.node_id} has replaced it in term {leader.term}"
-            )
-
-
-def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:
-    rows: list[dict[str, object]] = []
+def _print_json(
+    nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, mixed: str | None, problems: list[Problem]
+) -> None:
+    rows = []
     for node in nodes:
-        if isinstance(node.answer, NodeStatus):
-            rows.append(asdict(node.answer) | {"reachable": True})
-        else:
-            why = str(node.answer)
-            rows.append({"endpoint": node.endpoint, "node_id": node.node_id, "reachable": False, "error": why})
-            rows[-1] |= {"in_contact": True} if node.endpoint in _beyond_tunnel(nodes) else {}
-            member = _as_member(node, nodes)
-            rows[-1] |= {} if member is None else {"sickness": member.sickness, "aside": member.aside}
-        page = pages.get(node.endpoint, {})
-        rows[-1] |= {name: page[name] for name in _FROM_PAGES if name in page}
-    more = {"placement": placement} if (placement := find_placement(pages)) else {}
-    print_json({"leader": None if leader is None else leader.endpoint, "problem": problem, "nodes": rows, **more})
+        page: Mapping[str, Any] = pages.get(node.endpoint, {})
+        rows.append(_row(node, nodes) | {name: page[name] for name in _FROM_PAGES if name in page})
+    document = {"leader": leader and leader.endpoint, "problem": mixed, "nodes": rows}
+    more = {"placement": placement} if (placement := find_placement(pages.values())) else {}
+    print_json({**document, **more, "problems": list(map(asdict, problems))})
+
+
+def _row(node: Node, nodes: Sequence[Node]) -> dict[str, object]:
+    """For a node that does not answer, the peer speaks that knows most."""
+    if isinstance(node.answer, NodeStatus):
+        return asdict(node.answer) | {"reachable": True}
+    row: dict[str, object] = {"endpoint": node.endpoint, "node_id": node.node_id, "reachable": False}
+    row |= {"error": str(node.answer)} | ({"in_contact": True} if node.endpoint in _beyond_tunnel(nodes) else {})
+    view = newest_view(each.answer for each in nodes)
+    member = next((member for member in (view.members if view else ()) if member.node_id == node.node_id), None)
+    return row if member is None else row | {"sickness": member.sickness, "aside": member.aside}
 
 
 def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
@@ -261,7 +209,7 @@ def _new_table() -> Table:
     return table
 
 
-def _state_without_answer(node: Node, page: Mapping[str, Any], beyond: set[str]) -> str:
+def _state_without_answer(node: Node, page: Page, beyond: set[str]) -> str:
     if page.get("stopping"):  # its client port has closed
         return _STOPPING
     if node.endpoint in beyond:
@@ -269,7 +217,7 @@ def _state_without_answer(node: Node, page: Mapping[str, Any], beyond: set[str])
     return "[red]refuses[/red]" if node.refuses else "[red]unreachable[/red]"
 
 
-def _cells(answer: NodeStatus, page: Mapping[str, Any], commit: int) -> list[str]:
+def _cells(answer: NodeStatus, page: Page, commit: int) -> list[str]:
     """The columns from the role on."""
     role = f"[green]{answer.role}[/green]" if answer.role == "leader" else answer.role
     if page.get("membership") in {"removed", "replaced"}:
@@ -301,26 +249,6 @@ def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
 def _heard_by(view: NodeStatus) -> set[str]:
     ages_ms = {member.kv_endpoint: member.last_contact_ms for member in view.members}
     return {endpoint for endpoint, age_ms in ages_ms.items() if age_ms is not None and age_ms < SILENT_S * 1000}
-
-
-def _print_reasons(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages) -> None:
-    """Print why nodes are in no cluster, and which node leads if none of these does."""
-    terminal = console()
-    for endpoint, page in pages.items():
-        for reason in reasons(endpoint, page):
-            terminal.print(reason, markup=False)
-    if leader is not None:
-        return
-    statuses = [node.answer for node in nodes if isinstance(node.answer, NodeStatus)]
-    named = {status.leader_id: status.leader_endpoint for status in statuses if status.leader_id is not None}
-    for node_id, leader_endpoint in named.items():
-        terminal.print(f"none of these leads; node {node_id} at {leader_endpoint} is said to", markup=False)
-    if not named:
-        terminal.print(without_leader(nodes), style="red", markup=False)
-        for node in nodes:
-            if isinstance(node.answer, NodeStatus) and node.endpoint not in pages and node.https:
-                address = f"http://{node.https[0]}/status"
-                terminal.print(f"{node.endpoint}: {address} says why, if the node serves HTTP there", markup=False)
 
 
 def _duration(seconds: int) -> str:

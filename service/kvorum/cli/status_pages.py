@@ -8,18 +8,21 @@ from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any
 
 from kvorum.admin.client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
+from kvorum.admin.pages import page_of, tls_flags
 from kvorum.cli.one_cluster import PAGE_TIMEOUT_S, different_clusters
-from kvorum.observe.placement import best_informed
-from kvorum_client import KvorumError
+from kvorum.status.advice import Options
+from kvorum_client import KvorumError, NodeStatus
+from kvorum_client._api.inspection import Inspector
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from kvorum.cli.nodes import Node
-    from kvorum.observe.placement import Placement
+    from kvorum.cli.target import Target
+    from kvorum.status.page import Page
 
 
-def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection, dict[str, Any]]:
+def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection, Page]:
     """
     Connect to a node and read its status page. The caller closes the connection.
 
@@ -53,10 +56,10 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
     raise AdminError("; ".join(problems) or "its HTTP port is not known")
 
 
-async def read_pages(nodes: Iterable[Node]) -> dict[str, dict[str, Any]]:
+async def read_pages(nodes: Iterable[Node]) -> dict[str, Page]:
     """The pages that can be read, by client endpoint."""
 
-    def read(node: Node) -> dict[str, Any]:
+    def read(node: Node) -> Page:
         try:
             connection, page = visit(node)
         except AdminError:
@@ -81,53 +84,33 @@ def must_be_one_cluster(pages: Mapping[str, Mapping[str, Any]]) -> None:
         raise KvorumError(problem)
 
 
-def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) -> list[str]:
-    """The cluster version, who holds it back, the algorithm, and the storage engines; from the leader if it answers."""
-    telling = [page for page in (pages.get(leader or "", {}), *pages.values()) if "cluster_version" in page]
-    if not telling:
-        return []
-    algorithm, warning = telling[0].get("algorithm"), telling[0].get("warning")
-    version = max(page["cluster_version"] for page in telling)  # an empty node says 1
-    # A leader of an earlier release knows no higher version, so it names nobody.
-    named = (page.get("cluster_version_held_back_by") for page in telling if page["cluster_version"] == version)
-    held_back: Mapping[str, str] = next(filter(None, named), {})
-    lines = [f"it is held back by node {node}: {why}" for node, why in held_back.items()]
-    running = [] if algorithm is None else [f"consensus algorithm {algorithm}" + (f": {warning}" if warning else "")]
-    engines = ", ".join(sorted({page["engine"] for page in pages.values() if "engine" in page}))
-    running += [f"storage engine {engines}"] if engines else []
-    return [f"cluster version {version}", *lines, *running]
+async def complete_pages(target: Target, nodes: Sequence[Node], pages: Mapping[str, Page]) -> dict[str, Page]:
+    """
+    Add what the client ports tell, which is all that a console has. A node may serve no HTTP, or not to this machine.
+
+    Both by client endpoint.
+    """
+
+    async def complete(node: Node) -> Page:
+        page = pages.get(node.endpoint, {})
+        if not isinstance(node.answer, NodeStatus):
+            return page
+        return page_of(node.answer, await _overview(target, node.endpoint)) | page
+
+    found = await asyncio.gather(*map(complete, nodes))
+    return {node.endpoint: page for node, page in zip(nodes, found, strict=True) if page}
 
 
-def read_consistency(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """The default level of reads. It is named for each node if the nodes differ."""
-    levels = {page["node_id"]: page["read_consistency"] for page in pages.values()}
-    distinct = set(levels.values())
-    if not distinct:
-        return []
-    by_node = ", ".join(f"{level} on node {node}" for node, level in sorted(levels.items()))
-    return [f"read consistency {by_node if len(distinct) > 1 else distinct.pop()}"]
+async def _overview(target: Target, endpoint: str) -> Mapping[str, Any]:
+    try:
+        async with target.client([endpoint]) as client:
+            return (await Inspector(client).overview())[1]
+    except KvorumError:
+        return {}
 
 
-def find_placement(pages: Mapping[str, Mapping[str, Any]]) -> Placement:
-    """How the voters are spread over machines and zones. Only nodes on Kubernetes know that."""
-    return best_informed(page.get("kubernetes", {}).get("placement", {}) for page in pages.values())
-
-
-def access(pages: Mapping[str, Mapping[str, Any]]) -> tuple[bool | None, list[str]]:
-    """Whether the cluster is closed, as the node says that has applied most, and what is not as it was asked for."""
-    telling = sorted((page for page in pages.values() if "access" in page), key=lambda page: -page["applied_index"])
-    said = [page["access"] for page in telling]
-    closed = next((each["closed"] for each in said if each["closed"] is not None), None)
-    problems = list(dict.fromkeys(problem for each in said for problem in each["problems"]))
-    if closed is False and any(each["closed_wanted"] for each in said):
-        problems.append(
-            "the cluster is OPEN although its settings ask for a closed one; give its programs rights, then "
-            "kvorum access close (Helm: access.closeExisting=true, or closed=false if it is meant to be open)"
-        )
-    return closed, problems
-
-
-def access_lines(closed: bool | None, problems: list[str]) -> list[str]:
-    """The same for people."""
-    state = {True: ["closed: a request needs a right"], False: ["open: everybody may do everything"], None: []}
-    return [f"access: {line}" for line in (*state[closed], *problems)]
+def options_of(target: Target, nodes: Sequence[Node]) -> Options:
+    """What advised commands must repeat of this command's options."""
+    known = nodes if target.http_endpoints else ()
+    https = {node.node_id: node.https[-1] for node in known if node.node_id is not None and node.https}
+    return Options(tls_flags(target.tls), https)

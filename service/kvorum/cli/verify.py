@@ -9,22 +9,26 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvorum.admin.client import HTTP_HINT, AdminError
 from kvorum.cli._minority import Minority
 from kvorum.cli._outsiders import warn_of_former_members
-from kvorum.cli._soundness import damage_lines, has_bad_file
 from kvorum.cli.declare import command
 from kvorum.cli.hash_request import PAGE_TIMEOUT_S, HashRequest, NoHashError
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, is_watched, note, print_json
 from kvorum.cli.progress import progress
 from kvorum.cli.status import two_leaders
-from kvorum.cli.status_pages import must_be_one_cluster, visit
+from kvorum.cli.status_pages import must_be_one_cluster, options_of, visit
 from kvorum.cli.target import Target, cluster
+from kvorum.core.damage import Fault
 from kvorum.core.exit_codes import ExitCode
+from kvorum.status.soundness import of_damage
+from kvorum.status.survey import Survey
 from kvorum_client import KvorumError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
     from kvorum.cli.nodes import Node
+    from kvorum.status.advice import Options
+    from kvorum.status.page import Page
 
 T = TypeVar("T")
 
@@ -55,13 +59,18 @@ class Verdict:
         return None if self.not_asked else True
 
 
-def _read_page(node: Node) -> dict[str, Any] | AdminError:
+def _read_page(node: Node) -> Page | AdminError:
     try:
         connection, page = visit(node, PAGE_TIMEOUT_S)
     except AdminError as problem:
         return problem
     connection.close()
-    return page if page.get("cluster_id") else AdminError(str(page.get("reason", "it belongs to no cluster yet")))
+    return page if page.get("cluster_id") else AdminError("it belongs to no cluster yet")
+
+
+def _has_bad_file(page: Page) -> bool:
+    """An outvoted node is damaged too, but can read all its data."""
+    return "damage" in page and page["damage"]["fault"] != Fault.OUTVOTED
 
 
 async def _hashes_at(nodes: Sequence[Node], index: int, *, shows_progress: bool) -> list[str | AdminError | None]:
@@ -97,7 +106,7 @@ async def _show_progress(runs: Mapping[HashRequest, asyncio.Task[Any]]) -> None:
             await asyncio.sleep(DRAW_S)
 
 
-async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verdict:
+async def compare(nodes: Sequence[Node], options: Options | None = None, *, shows_progress: bool = True) -> Verdict:
     """
     Compare the hashes of all nodes at one applied index. Repeat this while new writes get in the way.
 
@@ -111,8 +120,9 @@ async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verd
         answers = await asyncio.gather(*(asyncio.to_thread(_read_page, node) for node in nodes))
         nodes, pages = _sort_out(nodes, answers, not_asked)
         must_be_one_cluster(pages)
-        if any(map(has_bad_file, pages.values())):
-            raise KvorumError("\n".join(damage_lines(pages)))
+        survey = Survey(pages.values(), options)
+        if any(map(_has_bad_file, survey.pages)):
+            raise KvorumError("\n".join(map(str, of_damage(survey))))
         applied = max(int(page["applied_index"]) for page in pages.values())
         now = loop.time()
         seen, last = last, (now, applied)
@@ -122,12 +132,16 @@ async def compare(nodes: Sequence[Node], *, shows_progress: bool = True) -> Verd
         nodes, hashes = _sort_out(nodes, await _hashes_at(nodes, applied, shows_progress=shows_progress), not_asked)
         states = {endpoint: state_hash for endpoint, state_hash in hashes.items() if state_hash is not None}
         if len(states) == len(hashes):
-            return Verdict(applied, states, not_asked, Minority.of(states, pages))
+            return Verdict(applied, states, not_asked, Minority.of(_by_node(states, pages), survey))
         await asyncio.sleep(ROUND_PAUSE_S)
     text = (
         "the nodes never reached one common index, because of many writes or a node that lags behind; try again later"
     )
     raise KvorumError(text)
+
+
+def _by_node(hashes: Mapping[str, str], pages: Mapping[str, Page]) -> dict[int, str]:
+    return {pages[endpoint]["node_id"]: state_hash for endpoint, state_hash in hashes.items()}
 
 
 def _sort_out(
@@ -165,7 +179,7 @@ async def verify(target: Target) -> int:
         raise KvorumError(problem)
     warn_of_former_members(nodes)
     # `2>&1` and `kubectl exec -t` would mix the progress into the JSON.
-    verdict = await compare(nodes, shows_progress=is_watched() and not target.json)
+    verdict = await compare(nodes, options_of(target, nodes), shows_progress=is_watched() and not target.json)
     if target.json:
         print_json(
             {

@@ -16,8 +16,8 @@ from kvorum.consensus.sickness.waits import FLOOR_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
 from kvorum.core.status import Sickness
-from kvorum.observe.sickness import CAUSES
 from kvorum.space.usage import Fullness
+from kvorum.status.sickness import CAUSES
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -13,9 +13,11 @@ import math
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum.console.problems import problems
+from kvorum.admin.pages import page_of
 from kvorum.console.source import STRANGER, RefusedError
-from kvorum.observe.placement import best_informed
+from kvorum.status.placement import find_placement
+from kvorum.status.problems import diagnose
+from kvorum.status.survey import Survey, knowledge
 from kvorum_client import KvorumError
 from kvorum_client._api.inspection import Inspector
 
@@ -23,18 +25,17 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum.console.source import Source, Visitor
-    from kvorum.observe.placement import Placement
+    from kvorum.status.page import Page
+    from kvorum.status.survey import Node
     from kvorum_client import KvorumClient, NodeStatus
-    from kvorum_client.results import Member
 
 KEPT_S: Final = 1.9
 """All who look within this time get the same answer. A page asks every two seconds."""
-SILENT_MS: Final = 3000
 SAMPLES: Final = 150
 VIEWS_MAX: Final = 8
 """Of visitors who have logged in; another one replaces the least recently used."""
 
-_OF_THE_CLUSTER: Final = ("bytes", "quota_bytes", "closed", "closed_wanted", "access_problems", "last_backup")
+_OF_THE_CLUSTER: Final = ("bytes", "quota_bytes", "closed", "last_backup")
 
 
 class Answer(NamedTuple):
@@ -50,10 +51,9 @@ class Answer(NamedTuple):
         return bool(self.overview) and "traffic" not in self.overview
 
     @property
-    def advice(self) -> str | None:
-        """Why it takes no part, if it knows."""
-        awaited = self.overview.get("waits_for")
-        return self.overview.get("advice") or (awaited and f"it waits for {awaited}")
+    def page(self) -> Page:
+        """For the diagnosis."""
+        return page_of(self.status, self.overview)
 
 
 class ClusterViews:
@@ -108,9 +108,16 @@ class ClusterView:
         async with self._asking:
             if time.monotonic() - self._viewed_at >= KEPT_S:
                 fresh = await self._survey()
-                self._view, self.leader = self._describe(fresh), self._leader_among(fresh)
+                self._view, self.leader = self._describe(await self._pages(fresh)), self._leader_among(fresh)
                 self._viewed_at = time.monotonic()
         return self._view
+
+    async def _pages(self, fresh: set[int]) -> dict[int, Page]:
+        pages = {node_id: self._answers[node_id].page for node_id in fresh}
+        if pages and (own := await self._source.own_state()) and own["node_id"] in pages:
+            page = pages[own["node_id"]]
+            page |= own | {"kubernetes": page.get("kubernetes", {}) | own.get("kubernetes", {})}
+        return pages
 
     def _leader_among(self, fresh: set[int]) -> Answer | None:
         """A node that takes itself for the leader is none if another node knows a later term."""
@@ -158,11 +165,11 @@ class ClusterView:
         self._best = max(answers, key=_knowledge, default=self._best)
         return {answer.status.node_id for answer in answers}
 
-    def _describe(self, fresh: set[int]) -> dict[str, Any]:
+    def _describe(self, pages: dict[int, Page]) -> dict[str, Any]:
         view: dict[str, Any] = {"embedded": self._source.is_embedded, "members": [], "traffic": [], "age_s": 0}
         view["name"] = self._source.name
         if self._best is not None:
-            view |= self._describe_cluster(self._best, fresh)
+            view |= self._describe_cluster(self._best, pages)
         login = bool(view.get("closed")) and self._source.has_login
         if self._source.has_login:
             is_hidden = login and not self._visitor.token
@@ -173,61 +180,56 @@ class ClusterView:
             members = [member | {"bytes": None} for member in view["members"]]
             view |= {"bytes": None, "quota_bytes": None, "last_backup": backup, "members": members, "traffic": []}
         view["figures_hidden"] = is_hidden
-        return view | {"login": login, "silent": not fresh, "problems": problems(view, None if fresh else self._flaw)}
+        problems = diagnose(pages.values(), time.time() * 1000, self._source.options, f"no node answers: {self._flaw}")
+        shown = [{"level": p.level, "runbook": p.alert, "text": p.text, "way_out": p.way_out} for p in problems]
+        return view | {"login": login, "silent": not pages, "problems": shown}
 
-    def _describe_cluster(self, best: Answer, fresh: set[int]) -> dict[str, Any]:
-        status, overview, at = best
-        listed = {member.node_id for member in status.members}
-        self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
+    def _describe_cluster(self, best: Answer, pages: dict[int, Page]) -> dict[str, Any]:
+        status, _, at = best
+        kept = {member.node_id for member in status.members} | pages.keys()
+        self._answers = {node: answer for node, answer in self._answers.items() if node in kept}
+        survey = Survey(pages.values() or [best.page])
         return self._figures(best) | {
-            "age_s": 0 if fresh else time.monotonic() - at,
+            "age_s": 0 if pages else time.monotonic() - at,
             "cluster_id": status.cluster_id,
             "cluster_version": status.cluster_version,
             "leader": status.leader_id,
             "term": status.term,
             "commit_index": status.commit_index,
-            "members": [self._member(member, best, fresh) for member in status.members],
-            "formed": overview.get("checks", {}).get("complete", True),
-            "advice": best.advice,
-            "outsiders": [{"id": node, "advice": self._answers[node].advice} for node in sorted(fresh - listed)],
-            "placement": self._placement(fresh),
+            "members": [self._member(survey, node, is_current=bool(pages)) for node in survey.members],
+            "placement": find_placement(pages.values()),
             "traffic": self._traffic(),
             "now_ms": time.time() * 1000,
         }
 
     def _figures(self, best: Answer) -> dict[str, Any]:
         overview = best.overview
-        names = (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s", "archive", "backup_failed")
+        names = (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s", "archive")
         view = {name: overview.get(name) for name in (*names, "versions", "led_s", "retention_s")}
         if best.withholds:  # without TLS, the token reaches no other machine
             told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
             view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}
         return view
 
-    def _placement(self, fresh: set[int]) -> Placement:
-        return best_informed(self._answers[node].overview.get("placement", {}) for node in fresh)
-
-    def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
-        """One row. A member that only the console cannot reach, as through a port-forward, is still in contact."""
-        answer, is_fresh = self._answers.get(member.node_id), member.node_id in fresh
-        applied: int | None
-        if answer is not None and is_fresh:
-            health, applied = _own_health(answer), answer.status.applied_index
-        else:
-            health = _heard_health(member, is_current=bool(fresh))
-            applied = best.overview.get("applied", {}).get(str(member.node_id))
+    def _member(self, survey: Survey, node: Node, *, is_current: bool) -> dict[str, Any]:
+        """One row. If no node answers any more, ``survey`` is of the last answer."""
+        is_fresh = is_current and bool(node.page)
         row = {
-            "id": member.node_id,
-            "endpoint": member.kv_endpoint,
-            "voter": member.voter,
-            **health,
-            "lag": None if applied is None else max(0, best.status.commit_index - applied),
+            "id": node.node_id,
+            "endpoint": node.seat["client_endpoint"],
+            "voter": node.seat["voter"],
+            "health": _health(node) if is_current else "down",
+            "failed": node.failed if is_fresh else [],
+            "sickness": node.sickness,
+            "aside": node.aside,
+            "silent_s": None if is_fresh else node.seat["last_contact_s"],
+            "lag": survey.lag(node),
             "stale": not is_fresh,
         }
-        if answer is not None:
+        if (answer := self._answers.get(node.node_id)) is not None:
             status, overview, _ = answer
             row |= {"role": status.role, "release": status.server_version, "uptime_s": status.uptime_seconds}
-            row |= {"bytes": overview.get("bytes"), "advice": answer.advice, "withholds": answer.withholds}
+            row |= {"bytes": overview.get("bytes"), "withholds": answer.withholds}
         return row
 
     def _traffic(self) -> list[list[float | None] | None]:
@@ -249,25 +251,15 @@ class ClusterView:
             await client.close()
 
 
-def _own_health(answer: Answer) -> dict[str, Any]:
-    """The health of a member, as it says itself."""
-    failed = [name for name, holds in answer.overview.get("checks", {}).items() if not holds]
-    health = "not ready" if failed else "healthy"
-    return {"health": health, "failed": failed, "silent_s": None} | _sickness(answer.status)
-
-
-def _heard_health(member: Member, *, is_current: bool) -> dict[str, Any]:
-    """The health of a member that does not answer, as a peer says."""
-    silent_ms = member.last_contact_ms
-    row: dict[str, Any] = {"health": "down", "failed": [], "silent_s": None if silent_ms is None else silent_ms / 1000}
-    is_heard = is_current and silent_ms is not None and silent_ms < SILENT_MS
-    return row | {"health": "in contact"} | _sickness(member) if is_heard else row
-
-
-def _sickness(node: NodeStatus | Member) -> dict[str, Any]:
-    return {"health": "sick", "sickness": node.sickness, "aside": node.aside} if node.sickness else {}
+def _health(node: Node) -> str:
+    if node.is_down:
+        return "down"
+    if node.sickness:
+        return "sick"
+    if not node.page:
+        return "in contact"
+    return "not ready" if node.failed else "healthy"
 
 
 def _knowledge(answer: Answer) -> tuple[bool, int, bool, bool, int]:
-    status = answer.status
-    return bool(status.members), status.term, status.role == "leader", status.leader_id is not None, status.commit_index
+    return knowledge(answer.page)

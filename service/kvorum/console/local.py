@@ -16,9 +16,11 @@ from typing import TYPE_CHECKING, Final
 
 from aiohttp import web
 
+from kvorum.admin.pages import tls_flags
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.console.web import add_console
 from kvorum.observe.callers import Callers
+from kvorum.status.advice import Options
 from kvorum_client.database.aio import open_database
 from kvorum_client.database.values.codecs import codec_named
 from kvorum_client.subspace import BEHIND_ALL, Subspace
@@ -26,6 +28,7 @@ from kvorum_client.subspace import BEHIND_ALL, Subspace
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from kvorum.status.page import Page
     from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
     from kvorum_client.database.opening.url import Address
@@ -53,6 +56,7 @@ class LocalSource:
         self.home = Subspace(address.path).prefix
         self.name = address.directory or "/".join((*address.endpoints[:1], *address.path)) or "memory:"
         self.is_embedded = not address.endpoints
+        self.options = Options(tls_flags(address.tls))
         self.code = None if _lists_sockets() else secrets.token_urlsafe(16)
         """What a browser has to show where the system does not say whose it is."""
         self._callers = Callers()
@@ -69,6 +73,10 @@ class LocalSource:
     def endpoints(self) -> tuple[str, ...]:
         """Those of the URL."""
         return self._client.endpoints
+
+    async def own_state(self) -> Page:
+        """See `Source`."""
+        return {}
 
     def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:  # noqa: ARG002 - the URL's rights
         """See `Source`."""

@@ -7,8 +7,11 @@ import socket
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from kvorum.app import reports
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.observe.callers import NOBODY, Callers
+from kvorum.status.advice import Options
+from kvorum.status.page import state_of
 from kvorum.thrift.connection import Connection
 from kvorum_idl.endpoints import split_endpoint
 
@@ -18,6 +21,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from kvorum.app.node import Node
+    from kvorum.status.page import Page
     from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
 
@@ -39,6 +43,8 @@ class NodeSource:
 
     def __init__(self, node: Node) -> None:
         self._server, self._settings, self._status = node.server, node.settings, node.consensus.status
+        self._page = partial(reports.status, node)
+        self.options = Options(("--ca-file", "CA_FILE") if node.settings.tls.required else ())
         own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
         self._callers = Callers(names=[*own, *node.settings.console.hosts])
         self._sessions: dict[Visitor, KvorumClient] = {}
@@ -74,6 +80,15 @@ class NodeSource:
     def endpoints(self) -> tuple[str, ...]:
         """This node."""
         return (f"{OWN}:1",)
+
+    async def own_state(self) -> Page:
+        """See `Source`."""
+
+        async def read() -> Page:
+            page = self._page()
+            return state_of(page) | {"node_id": page["node_id"]}
+
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(read(), self._server.loop))
 
     def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:
         """See `Source`."""

@@ -9,6 +9,8 @@ from kvorum.core.limits import KEY_BYTES_MAX
 if TYPE_CHECKING:
     from aiohttp import web
 
+    from kvorum.status.advice import Options
+    from kvorum.status.page import Page
     from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
 
@@ -63,12 +65,17 @@ class Source(Protocol):
     """Whether a visitor's rights are those of a token."""
     is_embedded: bool
     """Whether it is a ``file:`` or ``memory:``, and no cluster."""
+    options: Options
+    """For the commands that problems advise."""
 
     def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:
         """Raise RefusedError unless this request may be asked."""
 
     def endpoints(self) -> tuple[str, ...]:
         """Where to ask first about the cluster."""
+
+    async def own_state(self) -> Page:
+        """What the node that serves this console tells anybody on the same port; empty if no node serves it."""
 
     def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:
         """A new client of one node, with the visitor's rights as far as they can be shown there."""

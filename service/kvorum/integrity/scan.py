@@ -21,8 +21,8 @@ from kvorum.core.errors import RemoteError
 from kvorum.integrity.scan_note import Note, Order, Step, decode_file, decode_note, encode_file, encode_note
 from kvorum.integrity.scan_state import Round, ScanState
 from kvorum.observe.metrics import gauge
-from kvorum.observe.sickness import describe_difference
 from kvorum.statemachine.upkeep.pieces import END
+from kvorum.status.soundness import describe_difference
 
 if TYPE_CHECKING:
     import asyncio
@@ -83,8 +83,6 @@ class Scan:
         self._mark = mark
         self._clock, self._wall_ms = clock, wall_ms
         self._logger = logger
-        self.on_difference: Callable[[str], None] = lambda _: None
-        """Called on the leader with a sentence, again and again while replicas differ."""
         try:
             self._state = decode_file(host.read_state())
         except (OSError, ValueError):
@@ -108,8 +106,6 @@ class Scan:
             return
         self._look_at = now + min(REPEAT_S, self._interval_s / LOOKS_MIN)
         self._advance()
-        if self._leads and (groups := self.differing_groups()):
-            self.on_difference(describe_difference(groups))
         self._begin_to_save()
 
     def link_up(self, peer: NodeId) -> None:

@@ -1,5 +1,5 @@
 """
-Finds the machine and the zone of each member, and reports voters that could take the quorum with them.
+Finds the machine and the zone of each member.
 
 The places come from the members' pods. Every node reads the pods.
 """
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.kubernetes.client import Failure
 from kvorum.observe.metrics import Metric
-from kvorum.observe.placement import DOMAINS, describe_risks, find_spread
+from kvorum.status.placement import DOMAINS, find_spread
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping
@@ -19,14 +19,10 @@ if TYPE_CHECKING:
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import NodeId
     from kvorum.kubernetes.api import KubernetesApi
-    from kvorum.kubernetes.events import Events
-    from kvorum.observe.placement import Placement
+    from kvorum.status.page import Placement
 
 REREAD_S: Final = 60.0
 """A pod never moves, but may get its zone's label late. The pod of a member that has restarted is read at once."""
-
-LASTING_S: Final = 30.0
-"""A risk gets an Event after this time. Scaling and rollouts pass through shorter risks."""
 
 
 class _Reading(NamedTuple):
@@ -37,15 +33,13 @@ class _Reading(NamedTuple):
 
 
 class Places:
-    """Call `read` and `report` in each round of the scaler."""
+    """Call `read` in each round of the scaler."""
 
-    def __init__(self, pod: Pod, consensus: Consensus, events: Events, clock: Callable[[], float]) -> None:
+    def __init__(self, pod: Pod, consensus: Consensus, clock: Callable[[], float]) -> None:
         self._pod = pod
         self._consensus = consensus
-        self._events = events
         self._clock = clock
         self._readings: dict[NodeId, _Reading] = {}
-        self._risks_since: dict[tuple[str, str], float] = {}
 
     def _process(self, node_id: NodeId) -> int | None:
         greeting = self._consensus.contacts.greetings.get(node_id)
@@ -84,14 +78,6 @@ class Places:
             for domain in DOMAINS
             if (spread := find_spread({voter: known[voter].get(domain) for voter in voters}, up, quorum))
         }
-
-    def report(self) -> None:
-        """On the leader, queue an Event for each risk that has lasted."""
-        now = self._clock()
-        self._risks_since = {risk: self._risks_since.get(risk, now) for risk in describe_risks(self.placement())}
-        for (reason, text), since in self._risks_since.items():
-            if self._consensus.standing.may_serve and now - since >= LASTING_S:
-                self._events.add(reason, text, warning=True)
 
 
 def placement_metrics(placement: Placement) -> Iterable[Metric]:

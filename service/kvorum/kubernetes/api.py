@@ -9,7 +9,7 @@ from kvorum.core.life import CLUSTER_ID_BYTES, formed_by
 from kvorum.kubernetes._turns import PodState
 from kvorum.kubernetes.client import Client, Failure, Reason
 from kvorum.kubernetes.decision import GONE, Intent
-from kvorum.observe.placement import MACHINE, ZONE
+from kvorum.status.placement import MACHINE, ZONE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping

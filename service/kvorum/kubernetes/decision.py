@@ -294,7 +294,7 @@ def _data_at_stake(s: Situation, intent: Intent) -> str | None:
     if s.copies is None or not any(voters[node_id].reachable for node_id in wanted):
         return None
     flaw = s.copies.flaw(voters, wanted)
-    return flaw and f"at replicas={intent.replicas}, {flaw}. The surplus pods stay members: scale back up"
+    return flaw and f"at replicas={intent.replicas}, {flaw}. The surplus pods stay members"
 
 
 def _stay_for_data(s: Situation, intent: Intent) -> Decision | None:
@@ -413,14 +413,15 @@ def _lead(s: Situation) -> Decision:
 
 
 def _follow(s: Situation, intent: Intent) -> Decision:
-    """A surplus leader that stays for its data knows no new pods, so a wanted follower asks for their seats."""
+    """A surplus leader that stays for its data has no clients and knows no new pods, so a follower acts for it."""
     if not s.leader_known:
         if hopeless := unreachable_quorum(intent, s.seats):
             return Decision(ScaleState.NO_QUORUM, hopeless)
-    elif s.auto_join and s.intent_age_s <= FRESH_S and _data_at_stake(s, intent):
+    elif s.intent_age_s <= FRESH_S and (reason := _data_at_stake(s, intent)):
         came = _newcomer(s, intent)
-        if came is not None:
+        if s.auto_join and came is not None:
             return Decision(ScaleState.GROWING, f"node {came} is empty and wanted", Step.ADD, came)
+        return Decision(ScaleState.BLOCKED, reason)
     return Decision(ScaleState.FOLLOWING, "the leader adds and removes members")
 
 

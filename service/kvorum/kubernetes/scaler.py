@@ -13,7 +13,7 @@ import asyncio
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar, cast
 
 import structlog
 
@@ -40,9 +40,9 @@ from kvorum.kubernetes.decision import (
     watch_absences,
 )
 from kvorum.kubernetes.events import Events
-from kvorum.kubernetes.sick_events import SickEvents
-from kvorum.kubernetes.wait_events import WaitEvents
+from kvorum.kubernetes.problem_events import ProblemEvents
 from kvorum.observe.metrics import Metric, gauge
+from kvorum.status.page import page_of_report
 
 if TYPE_CHECKING:
     import random
@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from kvorum.kubernetes._turns import PodState
     from kvorum.kubernetes.api import KubernetesApi
     from kvorum.kubernetes.decision import Absence
+    from kvorum.status.page import KubernetesPart, Page
     from kvorum.storage.data_directory import DataDirectory
 
 T = TypeVar("T")
@@ -125,9 +126,9 @@ class Scaler:
         self._clock = clock
         self._randomness = randomness
         self.events = Events(pod, clock)
-        self.is_certificate_unusable: Callable[[], bool] = lambda: False
-        self._sick_events = SickEvents(pod, self.events)
-        self._wait_events = WaitEvents(pod, self.events)
+        self.findings: Callable[[], Page] = lambda: {}  # noqa: PIE807 - `dict` is no Page
+        """What the node has found in its data and its certificates."""
+        self._problem_events = ProblemEvents(self.events)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._left: asyncio.Future[bool] = loop.create_future()
@@ -167,7 +168,7 @@ class Scaler:
         """
         self._cluster, self._consensus, self._directory = cluster, consensus, directory
         self._standing = consensus.standing
-        self._places = Places(self._pod, consensus, self.events, self._clock)
+        self._places = Places(self._pod, consensus, self._clock)
         self._fail = fail
         self._task = self._loop.create_task(self._run(), name="scaler")
         self._task.add_done_callback(self._ended)
@@ -236,15 +237,12 @@ class Scaler:
             return
         decision = decide(self._situation())
         self._note(decision)
-        self._warn_of_wait()
-        self._warn_of_certificate()
         await self._perform(decision)
         if self._api is not None:
             if self._stopping_at is None:
                 await self._keep_records(self._api)
                 await self._look_at_places(self._api)
-                self._look_at_waits()
-            self._sick_events.look(self._consensus.status.report(), self._clock())
+            self._problem_events.look(self._page(), self._clock())
             if self._intent is not None and not self._failures:  # Events wait while the API server is out of reach
                 await self.events.send(self._api, self._intent.uid)
         await self._remove_aside()
@@ -307,11 +305,12 @@ class Scaler:
     async def _look_at_places(self, api: KubernetesApi) -> None:
         if not self._failures:
             self._checked(_PLACE, await self._places.read(api))
-        self._places.report()
 
-    def _look_at_waits(self) -> None:
+    def _page(self) -> Page:
+        """As much of this node's page as the Events need."""
+        page = page_of_report(self._consensus.status.report()) | cast("Page", self._cluster.status()) | self.findings()
         advice = self._standing.advice if self._standing.leader is None else ""
-        self._wait_events.look({**self._cluster.status(), "advice": advice}, self._clock())
+        return page | {"advice": advice, "stopping": self._stopping_at is not None, "kubernetes": self.status()}
 
     def _checked(self, what: str, answer: T | Failure, next_step: str = "none: it is tried again") -> T | None:
         """
@@ -409,32 +408,11 @@ class Scaler:
         if by_hand or state in (ScaleState.NO_QUORUM, ScaleState.BLOCKED):
             if decision.reason != last.reason:
                 log.warning("scaling is blocked and needs help", state=state, reason=decision.reason)
-                self.events.add("ScalingBlocked", decision.reason, warning=True)
         elif self._is_news(decision):
             log.info("scaling", step=decision.step, state=state, reason=decision.reason)
         if decision.step == Step.LEAVE != last.step:
             self.events.add("MemberLeaves", f"node {self._pod.ordinal}: {decision.reason}")
         self._last = decision
-
-    def _warn_of_wait(self) -> None:
-        """Called in every round: `Events` leaves out repetitions, and takes an Event again that could not be sent."""
-        if missing := ", ".join(self._missing_pods()):
-            text = (
-                f"pod {self._pod.name} is stopping, but the quorum needs it while {missing} is down or stopping. "
-                f"Bring {missing} back before {self._own_pod.deadline}: then {self._pod.name} stops anyway"
-            )
-            self.events.add("QuorumNeedsPod", text, warning=True)
-
-    def _warn_of_certificate(self) -> None:
-        if self.is_certificate_unusable():
-            text = (
-                f"the certificate files of pod {self._pod.name} are unusable, and its log says why. "
-                "Replace the files before a rollout or a drain"
-            )
-            self.events.add("CertificateUnusable", text, warning=True)
-
-    def _missing_pods(self) -> list[str]:
-        return [self._pod.name_of(node_id) for node_id in self._last.missing]
 
     def _is_news(self, decision: Decision) -> bool:
         """A stopping pod also logs each new reason for waiting."""
@@ -539,17 +517,18 @@ class Scaler:
         intent = self._intent
         return intent is not None and intent.binding and not intent.deleting and intent.wants(node_id)
 
-    def status(self) -> dict[str, Any]:
+    def status(self) -> KubernetesPart:
         """For the status page: what the scaler does or waits for."""
         intent = self._intent
         return {
             "pod": self._pod.name,
+            "namespace": self._pod.namespace,
             "desired_replicas": intent.replicas if intent is not None and intent != GONE else None,
             "read_age_s": None if intent is None else round(self._clock() - self._read_at, 1),
             "state": self._last.state,
             "reason": self._last.reason,
             "stop_deadline": self._own_pod.deadline,
-            "missing_pods": self._missing_pods(),
+            "missing_pods": [self._pod.name_of(node_id) for node_id in self._last.missing],
             "surplus_members": sorted(seat.node_id for seat in find_surplus(intent, self._seats())),
             "api": "off" if self._api is None else self._complaints.get(_SIZE, "ok"),
             "placement": self._places.placement(),

@@ -6,12 +6,10 @@ import asyncio
 import re
 import signal
 import socket
-from pathlib import Path
 
 import pytest
 
 import kvorum
-from kvorum.console import problems
 from kvorum.console.local import LocalSource
 from kvorum.testing import Process
 from kvorum_client import KvorumClient
@@ -29,14 +27,6 @@ DOWN = "KvorumMembersDown", "KvorumNoFaultTolerance"
 
 def health(view):
     return sorted(member["health"] for member in view["members"])
-
-
-def test_every_problem_has_its_runbook() -> None:
-    """In the text that the console serves."""
-    named = set(re.findall(r'"(Kvorum\w+)"', Path(problems.__file__).read_text()))
-    text = (Path(problems.__file__).parent / "assets" / "runbooks.txt").read_text()
-    assert len(named) > 10
-    assert named <= set(re.findall(r"^## (\w+)$", text, re.MULTILINE))
 
 
 async def test_leader_paused_and_quorum_lost(make_cluster, monkeypatch) -> None:
@@ -94,25 +84,10 @@ async def test_traffic_is_counted(make_cluster) -> None:
 
 
 async def test_quota_that_is_reached(make_cluster) -> None:
-    """The other problems of a store and its members are made from that view."""
+    """Then only deletes and the like can write."""
     cluster = standalone(make_cluster, "[quota]\nsoft_limit_bytes = 1")
     cluster.start()
-    view = await Page.of(cluster.nodes[0]).problems("KvorumQuotaLow")
-    (member,) = view["members"]
-    for change, of_member, wanted in (
-        ({}, {}, []),
-        ({"bytes": 81, "quota_bytes": 100}, {}, ["QuotaLow"]),
-        ({"closed_wanted": True, "access_problems": 1}, {}, ["OpenToEverybody", "AccessNotApplied"]),
-        ({"traffic": [[0, 100, 10, 1, 1], None]}, {}, ["RpcErrors"]),
-        ({"leader": None}, {"failed": ["leader"]}, ["NoLeader"]),
-        ({}, {"voter": False, "failed": ["member"]}, ["NoFaultTolerance", "LearnerStuck"]),
-        ({}, {"failed": ["disk_space"]}, ["Alarm", "NoFaultTolerance"]),
-        ({}, {"failed": ["member"]}, ["NoFaultTolerance", "NodeNotReady"]),
-        ({"placement": {"machine": {"voters": {"a": [0, 1]}, "critical": ["a"]}}}, {}, ["VotersShareMachine"]),
-        ({}, {"lag": 5001}, ["ApplyLag"]),
-    ):
-        three = view | {"quota_bytes": 0, "traffic": [], "members": [member, member, member | of_member]} | change
-        assert [each["runbook"].removeprefix("Kvorum") for each in problems.problems(three, None)] == wanted
+    await Page.of(cluster.nodes[0]).until("cluster", lambda view: "the store is full (quota)" in str(view["problems"]))
 
 
 async def test_value_can_be_put_back_while_history_moves_on(make_cluster) -> None:

@@ -138,7 +138,7 @@ async def test_node_that_cannot_know_says_so(make_cluster) -> None:
     cluster.nodes[0].start()
     page = Page.of(cluster.nodes[0])
     view = await page.problems("KvorumNodeNotReady")
-    await page.until("cluster", lambda view: "it waits for an answer from node 1, node 2" in str(view["problems"]))
+    await page.until("cluster", lambda view: "waits for an answer from node 1, node 2" in str(view["problems"]))
     assert (await page.code("keys"), view["closed"]) == ("unavailable", None)
 
 

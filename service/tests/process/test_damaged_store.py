@@ -48,8 +48,8 @@ async def test_backup_passes_over_a_damaged_node_which_remembers_until_it_is_emp
     await steps_aside(damaged)
 
     status, check = await command("status", healthy), await command("check", healthy)
-    assert "node 0 says that its data is damaged: Corruption" in status.stdout
-    assert "run `kvorum member rebuild 0`" in status.stdout
+    assert "The cause: Corruption" in status.stdout
+    assert f"run `kvorum member rebuild 0 --endpoints {damaged.endpoint}`" in status.stdout
     assert (check.returncode, "FAILED: its data is damaged" in check.stdout) == (1, True), check
     assert [is_damaged(node) for node in cluster.nodes] == [True, False, False]
 
@@ -174,7 +174,7 @@ async def test_export_saves_all_keys_of_nodes_that_are_damaged_in_different_ones
         flip_value(cluster.data_directory(node_id), 150 + 200 * node_id)
         await node.call(get(key_of(150 + 200 * node_id), consistency="local"))
         await eventually(lambda node=node: is_damaged(node), "the node is marked")
-    assert "run kvorum export" in (await command("status", cluster.nodes[0])).stdout
+    assert "`kvorum export FILE --url URL`" in (await command("status", cluster.nodes[0])).stdout
 
     url, file = f"kvorum://{','.join(cluster.endpoints)}?timeout=3", tmp_path / "all.jsonl"
     exported = await asyncio.to_thread(kvorum, "export", str(file), "--url", url)

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 import kvorum
-from kvorum.observe.obstacles import reasons
+from kvorum.status.problems import diagnose
 from tests.support.harness import Cluster, Writers
 from tests.support.volumes import fill, small_volume, use_up_inodes
 from tests.support.waiting import eventually
@@ -138,7 +138,7 @@ async def test_node_names_the_inodes_and_returns_with_them(make_cluster, setting
         wanted = await write(cluster, node, b"meanwhile", 20)
 
         await eventually(lambda: "no inodes left: this node votes" in node.last_words, "the log names the cause")
-        assert "no inodes left" in str(reasons("node", node.page()))
+        assert "no inodes left" in str(diagnose([node.page()], 0))
         assert "no inodes left" in str(await node.call(get(b"key", "read_index")))
         shutil.rmtree(filler)
         await eventually(lambda: node.http("/readyz")[0] == 200, "the node is ready again")

@@ -66,7 +66,7 @@ async def test_node_names_the_limits_that_it_has_reached(make_cluster, tmp_path)
     await harness.says(node, "the former certificate stays in use")
     status = await asyncio.to_thread(harness.kvorum, "status", "-e", node.endpoint)
     assert (status.returncode, "the store is full (quota)" in status.stdout) == (0, True)
-    assert "node 0 has unusable certificate files" in status.stdout
+    assert f"node 0 at {node.endpoint} has unusable certificate files" in status.stdout
 
     async with contextlib.AsyncExitStack() as stack:
         for _ in range(8):

@@ -39,7 +39,7 @@ async def test_status_and_console_name_a_starved_node_until_it_recovers(make_clu
         return "sick (cpu)" in await command(leader, "member", "list")
 
     def in_view(view):
-        return any(f"Node {number} {sentences}" in problem["text"] for problem in view["problems"])
+        return any(f"node {number} at {sick.endpoint} {sentences}" in problem["text"] for problem in view["problems"])
 
     monkeypatch.setattr(LocalSource, "status_client", only_leader)
     async with console(f"kvorum://{leader.endpoint}") as forwarded:

@@ -2,7 +2,9 @@
 
 import asyncio
 import json
+from typing import get_args, get_type_hints, is_typeddict
 
+from kvorum.status.page import Page
 from kvorum_client import KvorumClient
 from kvorum_client._api.inspection import Inspector
 from tests.process.console_page import command, started
@@ -44,14 +46,23 @@ def fields(value, path=""):
     return {f"{path}:{type(value).__name__}"}
 
 
+def declared(kind, path=""):
+    """The paths of the fields of a type."""
+    if not is_typeddict(kind):
+        return {path}.union(*(declared(each, path) for each in get_args(kind)))
+    return {path}.union(*(declared(each, f"{path}.{name}".lstrip(".")) for name, each in get_type_hints(kind).items()))
+
+
 async def test_fields_stay_and_strangers_get_no_further_one(make_cluster, tmp_path):
-    """The fields are those of 0.12.0, for a closed cluster with a backup."""
+    """The fields are those of 0.12.0, for a closed cluster with a backup. The type of the page has all its fields."""
     _, node = await started(make_cluster)
     await command(node, "snapshot", "save", f"{tmp_path}/backups/")
     await command(node, "access", "close")
     page, shown = await asyncio.to_thread(node.page), json.loads(await command(node, "status", "-o", "json"))
 
     assert fields(page) >= set((IN_BOTH + CHECKS + OF_PAGE).split())
+    paths = {field.partition(":")[0] for field in fields(page | {"checks": {}, "limits_used": {}})}
+    assert paths <= declared(Page)
     assert fields(shown["nodes"]) >= set((IN_BOTH + OF_ROW).split())
     assert fields(shown) >= {"leader:str", "problem:NoneType"}
 

@@ -61,6 +61,10 @@ def test_sound_pods_stay_members_and_scaling_back_heals(replicas, remaining, alg
         assert pods.left == dict.fromkeys(range(remaining, replicas), False)
         blocked = [notice.text for notice in pods.notices if notice.reason == "ScalingBlocked"]
         assert "kvorum member rebuild 0" in blocked[0]
+        await asyncio.sleep(30)
+        assert all(f"scale statefulset kv --replicas={replicas}`" in text for text in blocked)
+        assert {pods.state(ordinal) for ordinal in range(remaining)} == {ScaleState.NO_QUORUM}
+        assert [notice.text for notice in pods.notices if "network" in notice.text] == []
 
         pods.scale(replicas)
         await pods.settled(range(replicas))
@@ -79,6 +83,7 @@ def test_damaged_pod_is_ready_while_the_sound_pods_wait_to_stop():
         for _ in range(8):
             await asyncio.sleep(10)
             assert (pods.pod_state(0).serves, pods.present) == (True, {0, 1, 2})
+        assert pods.state(0) == ScaleState.BLOCKED
         await written(pods.world, 0, 1, b"meanwhile")
         await surplus_pods_end(pods)
         pods.scale(3)

@@ -2,8 +2,8 @@
 What a node tells a console about itself: checks, sizes, and its traffic of the last five minutes.
 
 Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file, and on a closed
-cluster only those who have logged in get sizes, traffic and the names of machines and zones. The name of a cache counts
-as a key, and needs the right to read it.
+cluster only those who have logged in get sizes, traffic, the names of machines and zones, and ``page``, which is the
+rest of what the diagnosis reads. The name of a cache counts as a key, and needs the right to read it.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from kvorum.cache.metrics import cache_overview
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import DEFAULT_FAMILY
 from kvorum.security.accounts import ANONYMOUS, Right
+from kvorum.status.page import figures_of, state_of
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from kvorum.cache.caches import Caches
     from kvorum.consensus.consensus import Consensus
     from kvorum.security.rights import Rights
+    from kvorum.status.page import Page
     from kvorum.thrift.adapter.edge import Edge
 
 STEP_S: Final = 2.0
@@ -46,7 +48,7 @@ class Overview:
         self,
         consensus: Consensus,
         edge: Edge,
-        status: Callable[[], Mapping[str, Any]],
+        status: Callable[[], Page],
         sizes: Callable[[], Mapping[str, int]],
         caches: Caches,
     ) -> None:
@@ -116,15 +118,15 @@ class Overview:
         return cache_overview(self._caches, may_read)
 
     def _fields(self, *, with_figures: bool) -> dict[str, Any]:
-        status = dict(self._status())
+        page = self._status()
+        status: dict[str, Any] = dict(page)
         access, backup = status.get("access", {}), status["last_backup"]
         if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
             status["waits_for"] = status["waits_for"].partition(": ")[0]
-        of_backup = ("time_ms", "bytes", "duration_ms") if with_figures else ("time_ms",)
-        placement = status.get("kubernetes", {}).get("placement", {})
+        of_backup = ("time_ms", "bytes", "duration_ms", "doubtful") if with_figures else ("time_ms",)
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
-            **({**self._sizes(), "traffic": list(self._samples), "placement": placement} if with_figures else {}),
+            **(self._figures(page) if with_figures else {}),
             "closed": access.get("closed", self._edge.state.access.closed),
             "closed_wanted": access.get("closed_wanted", False),
             "access_problems": len(access.get("problems", ())),
@@ -136,6 +138,10 @@ class Overview:
             "step_s": STEP_S,
             **self._ages(self._consensus.clock(), with_figures=with_figures),
         }
+
+    def _figures(self, page: Page) -> dict[str, Any]:
+        placement, rest = page.get("kubernetes", {}).get("placement", {}), state_of(page) | figures_of(page)
+        return {**self._sizes(), "traffic": list(self._samples), "placement": placement, "page": rest}
 
     def _ages(self, now: float, *, with_figures: bool) -> dict[str, Any]:
         versions = [(round(now - at, 1), version) for at, version in self._versions if with_figures]

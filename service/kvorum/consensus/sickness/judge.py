@@ -183,13 +183,15 @@ class Judge:
             return False
         if facts.is_cut_off:
             return True
-        if symptom is None:
-            better = sum(told.sickness is None for told in facts.peers.values())
-        elif self._is_aside:
-            better = sum(not told.ails for told in facts.peers.values())
-        else:
-            better = len(_swifter(facts, symptom))
+        better = self._count_better(facts, symptom)
         return better >= facts.quorum and _somebody_serves(facts) and not facts.awaits_heir
+
+    def _count_better(self, facts: Facts, symptom: str | None) -> int:
+        if symptom is None:
+            return sum(told.sickness is None for told in facts.peers.values())
+        if self._is_aside:
+            return sum(not told.ails for told in facts.peers.values())
+        return len(_swifter(facts, symptom))
 
     def _note_office(self, now: float, facts: Facts) -> None:
         if not facts.leads:

@@ -19,11 +19,17 @@ export function verdict() {
   return [worst.level, data.silent ? "No contact" : (word ?? counted(data.problems.length, "problem"))];
 }
 
+/** Backticks enclose commands. */
+const sentence = (text) =>
+  `${text[0].toUpperCase()}${text.slice(1)}.`.split("`").map((part, place) => (place % 2 ? h("code", part) : part));
+
+const problemBanner = ({ level, runbook: alert, text, way_out: wayOut }) =>
+  banner(level, h("div", sentence(text)), h("div.muted", sentence(wayOut), " ", h("a", { href: link("runbooks", { alert }) }, "Runbook")));
+
 export function clusterView() {
   const pointer = { place: null };
   const draw = (view) => [
-    !state.cluster.error && h("div.stack.close", view.problems.map((problem) =>
-      banner(problem.level, problem.text, " ", h("a", { href: link("runbooks", { alert: problem.runbook }) }, "Runbook")))),
+    !state.cluster.error && h("div.stack.close", view.problems.map(problemBanner)),
     view.members.length > 0 && h("div.stack", { class: view.silent && "stale" },
       view.silent && !state.cluster.error && banner("warning", `What you see is stale: ${duration(view.age_s)} old.`),
       tiles(view), view.figures_hidden ? hidden(view) : charts(view, pointer), members(view)),
@@ -63,7 +69,7 @@ function tiles(view) {
 }
 
 const hidden = (view) =>
-  h("p.muted", "Sizes and traffic need a login", view.login ? "." : ": put a token into the URL of kvorum console.");
+  h("p.muted", "Sizes and traffic need a login, and so do some problems", view.login ? "." : ": put a token into the URL of kvorum console.");
 
 function charts(view, pointer) {
   const missing = view.members.filter((member) => member.stale || member.withholds).map((member) => `node ${member.id}`);

@@ -18,7 +18,6 @@ from kvorum.backup.lineage import Restored
 from kvorum.backup.names import name_of
 from kvorum.backup.source import find_backup
 from kvorum.cli.commands import app
-from kvorum.cli.last_backup import backup_lines
 from kvorum.config.moment import show_time
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST, encode_version
@@ -310,17 +309,6 @@ def test_without_the_old_key_the_later_moments_are_named_and_listed(old, tmp_pat
     assert f"from {show_time(T0)} to {show_time(T0 + 4000)} are left out" in part.stderr
     assert done(*asked, "--since", show_time(T0 + 5000)) == part.stdout
     assert done(*asked, "--identity", tmp_path / "lost").count("before:") == 2
-
-
-def test_status_tells_a_doubt_once_and_shows_no_name_that_a_report_has_cut():
-    """That of a save is as old as the save."""
-    when = {"time": "then", "time_ms": T0}
-    page = {"last_backup": when | {"bytes": 1, "name": "b", "doubtful": True}}
-    assert "the next save ends this warning" in backup_lines({"a": page})[1]
-    page["archive"] = when | {"window": None, "failure": "", "gap_ms": 0, "doubtful": "holds two logs. Name kvorum-20"}
-    assert [line for line in backup_lines({"a": page}) if "snapshot list" in line] == [
-        "the prefix holds two logs; kvorum snapshot list says what to do"
-    ]
 
 
 def test_narrow_terminal_cuts_no_name_or_hash(old, monkeypatch):

@@ -18,7 +18,8 @@ from kvorum.cli.nodes import Node as Asked
 from kvorum.cli.one_cluster import different_clusters
 from kvorum.cli.output import show_behind
 from kvorum.cli.status_pages import read_pages
-from kvorum.observe.obstacles import reasons
+from kvorum.status import sickness
+from kvorum.status.survey import Survey
 from kvorum_client import UnavailableError
 
 if TYPE_CHECKING:
@@ -213,9 +214,9 @@ async def test_status_pages_say_what_keeps_a_node_out(node: Node, nobody: str) -
     pages = await read_pages(asked)
 
     assert list(pages) == ["a:9090"], "where another node answers there is no page either"
-    assert reasons("a:9090", pages["a:9090"]) == [
-        "a:9090 waits for an answer from node 2",
-        "node 1 refuses a:9090, because it is a stranger",
+    assert [problem.text for problem in sickness.problems(Survey(pages.values()))] == [
+        "node 1 waits for an answer from node 2",
+        "node 1 refuses node 1, because it is a stranger",
     ]
     assert different_clusters(pages) is None
 

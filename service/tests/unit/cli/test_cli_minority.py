@@ -1,20 +1,21 @@
 """What `kvorum verify` advises when the hashes differ."""
 
+import re
+
 import pytest
 
 from kvorum.cli._minority import Minority
+from kvorum.status.survey import Survey
 
 
 def minority(letters, *, leader=0, marked=(), learners=()):
     """A letter is a node's hash. A node with a dash could not be asked."""
-    members = [{"node_id": n, "voter": n not in learners} for n in range(len(letters))]
-    hashes = {f"n{n}:9090": letter for n, letter in enumerate(letters) if letter != "-"}
-    pages = {
-        f"n{n}:9090": {"node_id": n, "term": 1, "leader_id": leader, "members": members} for n in range(len(letters))
-    }
+    members = [{"node_id": n, "client_endpoint": f"n{n}:1", "voter": n not in learners} for n in range(len(letters))]
+    hashes = {n: letter for n, letter in enumerate(letters) if letter != "-"}
+    pages = [{"node_id": n, "term": 1, "leader_id": leader, "members": members} for n in range(len(letters))]
     for n in marked:
-        pages[f"n{n}:9090"]["damage"] = {}
-    return Minority.of(hashes, pages)
+        pages[n]["damage"] = {}
+    return Minority.of(hashes, Survey(pages))
 
 
 @pytest.mark.parametrize(
@@ -37,8 +38,8 @@ def test_only_a_majority_of_the_voters_outvotes(found, outvoted):
 
 def test_outvoted_leader_moves_first_and_is_saved_before_its_rebuild():
     """No scan has acted yet."""
-    steps = [line.split()[2:4] for line in minority("baa").advice() if line.startswith("next:")]
-    assert steps == [["leader", "move"], ["snapshot", "save"], ["member", "rebuild"]]
+    steps = re.findall(r"kvorum (\w+ \w+)", "\n".join(minority("baa").advice()))
+    assert steps == ["leader move", "snapshot save", "member rebuild"]
 
 
 def test_equal_replicas_need_no_advice_unless_one_is_still_marked():

@@ -5,10 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.cli import nodes, status
+from kvorum.cli import nodes, status, status_pages
 from kvorum.cli.commands import app
-from kvorum.core.status import Sickness
-from kvorum.observe.sickness import describe_sickness
 from kvorum_client import Member, NodeStatus, UnavailableError
 
 
@@ -29,10 +27,15 @@ def run(monkeypatch, capsys):
             return {endpoint: found.get(endpoint, UnavailableError("no answer")) for endpoint in endpoints}
 
         async def read_pages(_nodes):
-            return pages or {}
+            settings = {"cluster_version": 1, "algorithm": "raft", "engine": "rocksdict", "read_consistency": "local"}
+            return {place: settings | {"node_id": int(place[3])} | page for place, page in (pages or {}).items()}
+
+        async def no_overview(_target, _endpoint):
+            return {}
 
         monkeypatch.setattr(nodes, "ask", ask)
         monkeypatch.setattr(status, "read_pages", read_pages)
+        monkeypatch.setattr(status_pages, "_overview", no_overview)
         with pytest.raises(SystemExit) as ended:
             app(["status", "-e", f"{next(iter(answers))}:9090", "-o", output])
         return ended.value.code, capsys.readouterr().out
@@ -89,12 +92,14 @@ def test_exit_code_says_whether_a_sick_leader_can_write(run, sickness, checks, c
     assert run({"kv-0": leader}, pages={"kv-0:9090": {"checks": checks}})[0] == code
 
 
-def test_every_sickness_has_words_and_an_unknown_one_is_named():
-    """A node of a later release may report another."""
-    later = [word for word in (*Sickness.ALL, "memory") if "later release" in describe_sickness("it", word, aside=True)]
+def test_node_whose_client_port_has_closed_is_shown_as_stopping(run):
+    """The leader still hears the node, and the node's status page still answers."""
+    answers, pages = {"kv-0": answer(0, "leader"), "kv-1": answer(1)}, {"kv-2:9090": {"stopping": True}}
+    text = run(answers, pages=pages)[1]
 
-    assert later == ["memory"]
-    assert "(memory)" in describe_sickness("it", "memory", aside=False)
+    assert "node 2 at kv-2:9090 is stopping." in text
+    assert [word for word in ("in contact", "unreachable") if word in text] == []
+    assert json.loads(run(answers, "json", pages)[1])["nodes"][2]["stopping"] is True
 
 
 def test_limits_are_named_before_and_when_they_are_reached(run):
@@ -103,6 +108,6 @@ def test_limits_are_named_before_and_when_they_are_reached(run):
     pages = {"kv-0:9090": {"connections": {"open": 90, "limit": 100, "set_by": "ulimit -n"}}}
     text = run({"kv-0": answer(0, "leader"), "kv-1": full}, pages=pages)[1]
 
-    assert "kv-0:9090 uses 90 of its limit of 100 connections (ulimit -n)" in text
+    assert "kv-0:9090 uses 90 of its limit of 100 connections.\n  what to do: close some, or raise ulimit -n" in text
     assert "store is full" not in text
     assert "the store is full (disk)" in run({"localhost": full})[1]

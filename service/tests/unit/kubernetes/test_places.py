@@ -8,12 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.cli.status import _unready_lines
-from kvorum.cli.status_pages import find_placement
 from kvorum.core.cluster import Configuration
-from kvorum.kubernetes._places import LASTING_S, REREAD_S, Places
-from kvorum.kubernetes.events import Events
-from kvorum.observe.placement import describe_placement, find_spread
+from kvorum.kubernetes._places import REREAD_S, Places
+from kvorum.status.placement import describe_placement, find_placement, find_spread, problems
+from kvorum.status.survey import Survey
 from tests.unit.kubernetes.conftest import POD, FakeConsensus, place
 
 
@@ -54,26 +52,10 @@ def test_the_count_agrees_with_trying_every_failure():
 
 
 def test_status_believes_the_node_that_hears_most_voters():
-    """The first node is of an earlier release, and the second has a broken link."""
+    """The first node does not know the places, and the second has a broken link."""
     views = [{}, *({"placement": {"machine": spread_of(each)}} for each in ("abC", "abc"))]
-    pages = {str(number): {"kubernetes": view} for number, view in enumerate(views)}
+    pages = [{"kubernetes": view} for view in views]
     assert [*describe_placement(find_placement(pages))] == ["fault tolerance: 1 of 3 machines may fail"]
-
-
-def test_status_warns_that_an_unready_voter_can_block_a_drain():
-    """A machine may fail all the same. A stopping pod has a line of its own."""
-    placement = {"machine": spread_of("abc")}
-    states = [
-        {"checks": {"serving": True}},
-        {"checks": {"undamaged": False}},
-        {"checks": {"serving": False}, "stopping": True},
-    ]
-    pods = {POD.name_of(number): state for number, state in enumerate(states)}
-    pages = {pod: state | {"kubernetes": {"pod": pod, "placement": placement}} for pod, state in pods.items()}
-
-    (line,) = _unready_lines(pages)
-
-    assert line.startswith("pod kv-1 is not Ready, so the disruption budget can block the drain")
 
 
 @pytest.fixture
@@ -81,43 +63,37 @@ def node(server, api):
     """A leader among three voters, each on a machine of its own."""
     node = SimpleNamespace(now=0.0, consensus=FakeConsensus(2))
     node.consensus.may_serve = True
-    events = Events(POD, lambda: node.now)
-    places = Places(POD, node.consensus, events, lambda: node.now)
+    places = Places(POD, node.consensus, lambda: node.now)
     for ordinal, machine in enumerate("abc"):
         place(server, node.consensus, ordinal, machine)
 
     async def look(after_s=0.0):
         node.now += after_s
         await places.read(api)
-        places.report()
-        await events.send(api, "uid")
-        return [line.removeprefix("fault tolerance: ") for line in describe_placement(places.placement())]
+        placement = places.placement()
+        risks = problems(Survey([{"node_id": 2, "kubernetes": {"placement": placement}}]))
+        lines = [line.removeprefix("fault tolerance: ") for line in describe_placement(placement)]
+        return lines + [risk.text.partition(". ")[0] for risk in risks]
 
     node.look = look
     return node
 
 
-async def test_a_pod_that_moves_beside_another_gets_one_event(node, server):
+async def test_a_pod_that_moves_beside_another_is_a_problem(node, server):
     """A pod is read again when its member restarts, and not in every round."""
     assert await node.look() == await node.look(1) == ["1 of 3 machines may fail"]
     assert len(server.requests) == 3
 
     place(server, node.consensus, 1, "a", process=2)
-    text = "Nodes 0 and 1 share the machine a. If that machine fails, the cluster loses its quorum."
-    assert await node.look() == ["0 of 2 machines may fail", f"warning: {text} See docs/operations/machines.md"]
-    assert server.events == []
-    for _ in range(2):
-        await node.look(LASTING_S)
-    assert [(each["reason"], each["message"]) for each in server.events] == [("VotersShareMachine", text)]
+    assert await node.look() == ["0 of 2 machines may fail", "nodes 0 and 1 share the machine a"]
 
 
-async def test_a_laptop_gets_a_note_and_no_event(node, server):
-    """Nothing can be moved on a single machine."""
+async def test_voters_on_a_single_machine_are_a_problem(node, server):
+    """Kubernetes may have further machines."""
     for ordinal in range(3):
-        place(server, node.consensus, ordinal, "laptop")
-    note = "all running voters share the machine laptop, so the cluster stops with it"
-    assert await node.look() == await node.look(LASTING_S) == [note]
-    assert server.events == []
+        place(server, node.consensus, ordinal, "a")
+    note = "all running voters share the machine a, so the cluster stops with it"
+    assert await node.look() == [note, "all voters share the machine a"]
 
 
 async def test_learners_and_voters_that_are_down_add_nothing(node, server):
@@ -145,6 +121,4 @@ async def test_zones_count_once_all_pods_name_theirs(node, server):
     for ordinal, zone in enumerate(["east", "east", "west"]):
         assert await node.look(REREAD_S) == ["1 of 3 machines may fail"]
         place(server, node.consensus, ordinal, "abc"[ordinal], zone)
-    assert (await node.look(REREAD_S))[:2] == ["1 of 3 machines may fail", "0 of 2 zones may fail"]
-    await node.look(LASTING_S)
-    assert [each["reason"] for each in server.events] == ["VotersShareZone"]
+    assert (await node.look(REREAD_S))[1:] == ["0 of 2 zones may fail", "nodes 0 and 1 share the zone east"]

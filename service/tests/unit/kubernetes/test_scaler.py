@@ -156,7 +156,7 @@ async def test_scaler_names_a_record_of_another_cluster(make, server) -> None:
 
 async def test_scaler_warns_of_an_unusable_certificate(make, server) -> None:
     """After a restart with such files, the other Events would only blame the network."""
-    make().scaler.is_certificate_unusable = lambda: True
+    make().scaler.findings = lambda: {"certificate_unusable": True}
     await eventually(lambda: server.events)
 
     assert (server.events[0]["type"], server.events[0]["reason"]) == ("Warning", "CertificateUnusable")

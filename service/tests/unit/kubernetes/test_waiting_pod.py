@@ -55,7 +55,7 @@ async def test_waiting_pod_warns_once_with_its_deadline_and_the_missing_pod(stop
 
     (event,), status = server.events, pod.scaler.status()
     assert (event["type"], event["reason"], status["missing_pods"]) == ("Warning", "QuorumNeedsPod", ["kv-1"])
-    assert f"Bring kv-1 back before {status['stop_deadline']}" in event["message"]
+    assert f"bring kv-1 back before {status['stop_deadline']}" in event["message"]
     assert before <= datetime.fromisoformat(status["stop_deadline"]).timestamp() - scaling.LEAVE_S <= time.time()
 
 

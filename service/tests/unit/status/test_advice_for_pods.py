@@ -2,7 +2,7 @@
 
 from kvorum.config.pod import Pod
 from kvorum.core.errors import REBUILD
-from kvorum.observe.sickness import advise_for_place
+from kvorum.status.advice import advise_for_place
 
 POD = Pod("kv", 1, "kv", "data", "local", 9090, 7090, "10.0.0.1")
 

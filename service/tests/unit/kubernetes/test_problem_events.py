@@ -1,18 +1,20 @@
-"""The Events on sick nodes: who sends them, and how many."""
+"""The Events on problems: who sends them, and how many."""
 
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace
 
 from kvorum.core.status import Health
-from kvorum.kubernetes import events
+from kvorum.kubernetes import events, problem_events
 from kvorum.kubernetes.events import PERIOD_S, Events
-from kvorum.kubernetes.sick_events import SickEvents
+from kvorum.kubernetes.problem_events import LASTING_S, ProblemEvents
+from kvorum.status.page import page_of_report
 from tests.support.seeds import clock_start
 from tests.support.waiting import eventually
 from tests.unit.kubernetes.conftest import POD, report_of
 from tests.unit.kubernetes.fake_api import EVENTS_PATH, STATEFULSET_PATH
 
 SICK = {"sickness": "disk", "aside": True}
+IN_POD = {"pod": POD.name, "namespace": POD.namespace}
 
 
 class Reporter:
@@ -21,17 +23,18 @@ class Reporter:
     def __init__(self):
         self.now, self.sent = clock_start(), []
         self.events = Events(POD, lambda: self.now)
-        self.sick_events = SickEvents(POD, self.events)
+        self.problem_events = ProblemEvents(self.events)
 
     async def emit_event(self, event):
         self.sent.append(event)
 
-    async def sees(self, changes, seconds=2, leader=2):
+    async def sees(self, changes, seconds=2, leader=2, **more):
         """The reasons of the Events that it sends meanwhile."""
         before = len(self.sent)
         for _ in range(int(seconds) // 2):
             self.now += 2
-            self.sick_events.look(report_of(2, leader, changes), self.now)
+            page = page_of_report(report_of(2, leader, changes)) | {"kubernetes": IN_POD} | more
+            self.problem_events.look(page, self.now)
             await self.events.send(self, "uid-1")
         return [event["reason"] for event in self.sent[before:]]
 
@@ -130,3 +133,40 @@ async def test_node_that_was_cut_off_reports_afterwards_when_it_was_sick(make, s
     await eventually(lambda: len(server.events) == 2)
     assert [event["reason"] for event in server.events] == ["NodeSick", "NodeRecovered"]
     assert server.events[0]["lastTimestamp"] == f"{then:%Y-%m-%dT%H:%M:%SZ}"
+
+
+async def test_only_a_wait_that_lasts_is_reported():
+    """Two short waits don't add up, and a long one is reported once."""
+    node = Reporter()
+    for awaited in ("node 0", "", "node 0"):
+        assert await node.sees({}, 0.8 * LASTING_S, waits_for=awaited) == []
+    assert await node.sees({}, 2 * LASTING_S, waits_for="node 0") == ["NodeWaits"]
+
+
+async def test_node_without_a_leader_reports_each_obstacle(make, server, monkeypatch):
+    """The words are those of `kvorum status`."""
+    monkeypatch.setattr(problem_events, "LASTING_S", 0)
+    pod = make()
+    pod.consensus.leader, pod.consensus.advice = None, "empty it"
+    pod.cluster.page = {"waits_for": "node 0", "refused_by": {"1": "it is of another cluster"}}
+
+    await eventually(lambda: len(server.events) == 3)
+
+    assert {(event["type"], event["reason"]) for event in server.events} == {("Warning", "NodeWaits")}
+    assert [event["message"].partition(". ")[0] for event in server.events] == [
+        "node 2 (pod kv-2) takes no part in the cluster",
+        "node 2 (pod kv-2) waits for node 0",
+        "node 1 refuses node 2 (pod kv-2), because it is of another cluster",
+    ]
+    assert server.events[0]["message"].endswith("What to do: empty it.")
+
+
+async def test_only_the_leader_reports_what_every_node_sees():
+    """Voters that share a machine must have done so for a while."""
+    placement = {"machine": {"voters": {"laptop": [0, 1, 2]}, "survives": 0, "critical": []}}
+    page = {"kubernetes": IN_POD | {"placement": placement}, "scan": {"differing_groups": [[0, 1], [2]]}}
+    follower, leader = Reporter(), Reporter()
+
+    assert await follower.sees({}, 2 * LASTING_S, leader=0, **page) == []
+    assert await leader.sees({}, LASTING_S, **page) == ["ReplicasDiffer"]
+    assert await leader.sees({}, LASTING_S, **page) == ["VotersShareMachine"]

@@ -3,32 +3,22 @@
 from __future__ import annotations
 
 from itertools import accumulate
-from typing import TYPE_CHECKING, Final, TypeAlias, TypedDict
+from typing import TYPE_CHECKING, Final
+
+from kvorum.status.page import Spread
+from kvorum.status.survey import WARNING, Problem
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from kvorum.core.ids import NodeId
+    from kvorum.status.page import Page, Placement
+    from kvorum.status.survey import Survey
 
 MACHINE: Final = "machine"
 ZONE: Final = "zone"
 DOMAINS: Final = (MACHINE, ZONE)
 """The kinds of failure domain. One machine or one zone is called a place."""
-
-
-class Spread(TypedDict):
-    """How the voters are spread over the places of one kind."""
-
-    voters: dict[str, list[NodeId]]
-    """The voters that are up, by place. A place whose voters are all down has an empty list."""
-    survives: int
-    """How many more places may fail, whichever they are."""
-    critical: list[str]
-    """Places with several voters whose failure would cost the quorum. Empty for a cluster in one place."""
-
-
-Placement: TypeAlias = dict[str, Spread]
-"""By kind of failure domain. A kind that can't be judged is missing."""
 
 
 def find_spread(places: Mapping[NodeId, str | None], up: Collection[NodeId], quorum: int) -> Spread | None:
@@ -43,23 +33,13 @@ def find_spread(places: Mapping[NodeId, str | None], up: Collection[NodeId], quo
     return Spread(voters=voters, survives=sum(lost <= spare for lost in worst_losses), critical=critical)
 
 
-def best_informed(placements: Iterable[Placement]) -> Placement:
-    """Of several nodes' views, the one that hears most voters."""
+def find_placement(pages: Iterable[Page]) -> Placement:
+    """The view of the node that hears most voters. Only nodes on Kubernetes have one."""
 
     def heard(placement: Placement) -> int:
         return sum(len(voters) for spread in placement.values() for voters in spread["voters"].values())
 
-    return max(placements, key=heard, default={})
-
-
-def describe_risks(placement: Placement) -> Iterator[tuple[str, str]]:
-    """For each critical place, the reason of its Event and a sentence. The alert's name is Kvorum plus the reason."""
-    for domain, spread in placement.items():
-        for name in spread["critical"]:
-            *others, last = map(str, spread["voters"][name])
-            nodes = f"Nodes {', '.join(others)} and {last}"
-            text = f"{nodes} share the {domain} {name}. If that {domain} fails, the cluster loses its quorum."
-            yield f"VotersShare{domain.title()}", text
+    return max((page.get("kubernetes", {}).get("placement", {}) for page in pages), key=heard, default={})
 
 
 def describe_placement(placement: Placement) -> Iterator[str]:
@@ -71,5 +51,16 @@ def describe_placement(placement: Placement) -> Iterator[str]:
         else:
             in_use = sum(map(bool, spread["voters"].values()))
             yield f"fault tolerance: {spread['survives']} of {in_use} {domain}s may fail"
-    for _, text in describe_risks(placement):
-        yield f"warning: {text} See docs/operations/machines.md"
+
+
+def problems(survey: Survey) -> Iterator[Problem]:
+    """A cluster in one zone is usual. One on a single machine has several voters in vain."""
+    for domain, spread in find_placement(survey.pages).items():
+        is_on_one_machine = domain == MACHINE and len(spread["voters"]) == 1
+        for name, (*others, last) in ((name, voters) for name, voters in spread["voters"].items() if voters[1:]):
+            if is_on_one_machine or name in spread["critical"]:
+                who = "all voters" if is_on_one_machine else f"nodes {', '.join(map(str, others))} and {last}"
+                text = f"{who} share the {domain} {name}. If that {domain} fails, the cluster loses its quorum"
+                way_out = f"give each voter a {domain} of its own (docs/operations/machines.md)"
+                reason = f"VotersShare{domain.title()}"
+                yield Problem(WARNING, f"Kvorum{reason}", text, way_out, event=reason)

@@ -1,0 +1,91 @@
+"""Advised commands run as they are printed, on closed clusters and without a token."""
+
+import asyncio
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from typer.testing import CliRunner
+
+from kvorum.cli.commands import app
+from kvorum.status.advice import Site
+from tests.process.console_page import command, started
+from tests.support.command_lines import commands
+from tests.support.damage import OFTEN, fill, is_damaged, outvote
+from tests.support.harness import administer, kvorum
+from tests.support.waiting import eventually
+from tests.unit.status.advised import advised_lines, in_runbooks, runs_elsewhere
+
+REFUSED = re.compile("UNAUTHENTICATED|PERMISSION_DENIED|token|Missing|Usage:")
+
+
+async def shell(line, folder, **variables):
+    """The exit code of a line, where `kvorum` is this checkout's."""
+    path = os.pathsep.join([str(folder), str(Path(sys.executable).parent), os.defpath])
+    environment = os.environ | {"PATH": path} | variables
+    done = await asyncio.to_thread(subprocess.run, ["sh", "-c", line], cwd=folder, env=environment, check=False)
+    return done.returncode
+
+
+async def test_commands_for_a_pod_need_no_token(make_cluster):
+    """All of the runbooks and the ways out that name no URL. Other refusals are right: there is only one node."""
+    _, node = await started(make_cluster)
+    await command(node, "access", "close")
+    advised = [words for line in advised_lines(in_pods=True) for words in commands(line)]
+    for_pod = {tuple(words) for words in (*advised, *in_runbooks()) if not runs_elsewhere(words)}
+
+    async def complaint(*words):
+        done = await asyncio.to_thread(CliRunner().invoke, app, words, env={"KVORUM_ENDPOINTS": node.endpoint})
+        return done.stderr if done.exit_code and REFUSED.search(done.stderr) else None
+
+    assert len(for_pod) > 10
+    assert await complaint("lease", "list")
+    assert {words: said for words in sorted(for_pod) if (said := await complaint(*words))} == {}
+
+
+@pytest.mark.extended
+async def test_line_for_a_pod_rebuilds_only_after_a_good_backup_and_keeps_that(make_cluster, tmp_path):
+    """The stand-in for kubectl runs the command at the node, in another directory, and notes it."""
+    _, node = await started(make_cluster)
+    await command(node, "access", "close")
+    kubectl, backup, calls = tmp_path / "kubectl", tmp_path / "node-0.snapshot", tmp_path / "calls"
+    kubectl.write_text(f'#!/bin/sh\nshift 7; echo "$2" >> {calls}; cd /; exec "$@"\n')
+    kubectl.chmod(0o700)
+    line = Site({}, "kv", "data").save_and_rebuild(0).split("`")[1]
+
+    await shell(line, tmp_path, KVORUM_ENDPOINTS=node.endpoint)
+    await shell(line, tmp_path, KVORUM_ENDPOINTS=node.endpoint)
+    assert calls.read_text().split() == ["snapshot", "member"]
+    await must_be_a_backup(backup)
+
+    backup.unlink()
+    await asyncio.to_thread(node.stop)
+    assert await shell(line, tmp_path, KVORUM_ENDPOINTS=node.endpoint) != 0
+    assert calls.read_text().split() == ["snapshot", "member", "snapshot"]
+
+
+async def must_be_a_backup(backup):
+    done = await asyncio.to_thread(kvorum, "snapshot", "status", str(backup))
+    assert done.returncode == 0, done
+
+
+@pytest.mark.extended
+async def test_advice_of_verify_saves_and_repairs_an_outvoted_node(make_cluster, tmp_path):
+    """`kvorum status` advises the same line."""
+    cluster = make_cluster(3, OFTEN, patient=False)
+    await cluster.serve()
+    await fill(cluster)
+    odd, sound = await outvote(cluster, 7), cluster.nodes[1]
+    await administer(sound, "access", "close")
+
+    verified = await asyncio.to_thread(kvorum, "verify", "-e", sound.endpoint)
+    (line,) = re.findall(r"next: run `(.+)` on the machine of node 0", verified.stderr)
+    assert line in await administer(sound, "status")
+
+    assert await shell(line, tmp_path) == 0
+    await must_be_a_backup(tmp_path / "node-0.snapshot")
+    await eventually(lambda: not is_damaged(odd), "the node is sound")
+    assert "equal" in await administer(sound, "verify")

@@ -1,0 +1,42 @@
+"""Finds the commands that the problems, `kvorum verify` and the runbooks advise."""
+
+import re
+from pathlib import Path
+
+from kvorum.cli._minority import Minority
+from kvorum.status.advice import Options
+from kvorum.status.problems import diagnose
+from kvorum.status.survey import Survey
+from tests.support.command_lines import code_of, commands
+from tests.unit.status.pages import CASES, DOWN, NOW_MS, POD, page, seats
+
+RUNBOOKS = Path("docs/operations/runbooks.md")
+_MORE = [
+    *([page(damage={"fault": fault})] for fault in ("read", "outvoted")),
+    [page(n, damage={"fault": "checksum"}) for n in range(3)],
+    [page(members=seats({}, {"sickness": "damaged"}))],
+    [page(members=seats({}, DOWN, DOWN), kubernetes=POD | {"surplus_members": [1, 2]})],
+]
+
+
+def advised_lines(*, in_pods, options=None):
+    """The lines of shell in all ways out, and in the advice of `verify`."""
+    texts = []
+    for case in [*CASES.values(), *_MORE]:
+        pages = [each | {"kubernetes": POD | each.get("kubernetes", {}) if in_pods else {}} for each in case]
+        texts += [problem.way_out for problem in diagnose(pages, NOW_MS, options)]
+    survey = Survey([page(kubernetes=POD if in_pods else {}), page(1, damage={})], options or Options())
+    for letters in ("baa", "bab", "abc", "aaa"):
+        texts += Minority.of(dict(enumerate(letters)), survey).advice()
+    texts += Minority.of(dict(enumerate("baa")), Survey(survey.pages[:1], options)).advice()
+    return sorted({line for text in texts for line in re.findall(r"`(.+?)`", text)})
+
+
+def in_runbooks():
+    """The arguments of each `kvorum` command."""
+    return [words for code, _ in code_of(str(RUNBOOKS)) for words in commands(code)]
+
+
+def runs_elsewhere(words):
+    """Whether a command says that it needs a program's URL, a backup or the store's credentials, which no pod has."""
+    return bool({"--url", "--backup", "--endpoints", "PREFIX"} & set(words))

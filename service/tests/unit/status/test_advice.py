@@ -1,0 +1,48 @@
+"""The form of the advised commands. `process/test_advice_works.py` runs them."""
+
+import pytest
+
+from kvorum.status.advice import Options
+from tests.support.command_lines import commands, complaint
+from tests.unit.status.advised import advised_lines, in_runbooks, runs_elsewhere
+
+CHANGES = {"member", "leader", "access"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("in_pods", [True, False])
+def test_every_advised_command_parses(in_pods):
+    """With all its arguments."""
+    options = Options(("--ca-file", __file__), {n: f"db{n}:80" for n in range(3)})
+    found = [words for line in advised_lines(in_pods=in_pods, options=options) for words in commands(line)]
+
+    assert len(found) > 10
+    assert [(words, said) for words in found if (said := complaint(words, whole=True))] == []
+
+
+def test_pod_is_only_asked_about_itself_and_keeps_no_backup():
+    """Another pod would ask for a token, and a pod's file system is read-only."""
+    lines = [line for line in advised_lines(in_pods=True) if "save" in line or "rebuild" in line]
+
+    assert len(lines) > 5
+    for line in lines:
+        node = line.partition("exec kv-")[2][0]
+        there = f"kubectl -n data exec kv-{node} -c kvorum -- kvorum"
+        save, rebuild = f"(set -C; {there} snapshot save - > node-{node}.snapshot)", f"{there} member rebuild {node}"
+        assert line in {save, rebuild, f"{save} && {rebuild}"}
+
+
+def test_command_outside_kubernetes_names_its_node_and_repeats_the_options():
+    """Without an endpoint it would go to whatever listens at the default port."""
+    lines = advised_lines(in_pods=False, options=Options(("--ca-file", "my ca.crt"), {1: "db1:80"}))
+    changes = [words for line in lines for words in commands(line) if CHANGES & set(words)]
+
+    assert "kvorum --ca-file 'my ca.crt' member rebuild 1 --endpoints db1:9190 --http-endpoints db1:80" in lines
+    assert {"--endpoints" in words for words in changes} == {True}
+
+
+def test_runbooks_save_no_backup_into_a_pod():
+    """A pipe carries it out."""
+    saves = [words for words in in_runbooks() if words[:2] == ["snapshot", "save"] and not runs_elsewhere(words)]
+
+    assert {tuple(words[2:]) for words in saves} == {("-",)}
