@@ -95,8 +95,6 @@ class Connection(asyncio.Protocol):
     """Whether the node has said its status, and was accepted."""
     node_id: int | None = None
     """The node at the other end, if that is known."""
-    shares_watches = False
-    """Whether that node answers watches out of order."""
     gives_way = False
     """Whether the node may close it to make room."""
     dropped = False

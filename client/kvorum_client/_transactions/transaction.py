@@ -81,11 +81,6 @@ _OF_THE_NEWEST: Final = {
 """For each method that reads at a version, the one that reads the same of the newest state."""
 
 
-def takes_one_request(caller: Caller) -> bool:
-    """Whether the cluster is known to check the conditions of a commit."""
-    return (caller.nodes.cluster_version or 0) >= 8
-
-
 class Transaction:
     """
     One attempt of a byte-level transaction. `KvorumClient.transaction` returns one; `KvorumClient.run` adds retries.
