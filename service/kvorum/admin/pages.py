@@ -21,6 +21,7 @@ def page_of(status: NodeStatus, overview: Mapping[str, Any]) -> Page:
     page: Page = {
         "node_id": status.node_id,
         "version": status.server_version,
+        "cluster_id": status.cluster_id or "",
         "role": status.role,
         "term": status.term,
         "leader_id": status.leader_id,

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 def fact_lines(pages: Sequence[Page]) -> Iterator[str]:
     """From the pages of the nodes' HTTP ports."""
     survey = Survey(pages)
-    if pages:
-        yield from version_lines(survey.pages)
-        yield from _setting_lines(survey.pages)
+    if started := [page for page in survey.pages if "state" not in page]:
+        yield from version_lines(started)
+        yield from _setting_lines(started)
     yield from describe_access(closed=is_closed(survey))
     yield from _backup_lines(pages)
     if archive := newest(page.get("archive") for page in pages):

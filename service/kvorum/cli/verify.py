@@ -65,7 +65,7 @@ def _read_page(node: Node) -> Page | AdminError:
     except AdminError as problem:
         return problem
     connection.close()
-    return page if page.get("cluster_id") else AdminError("it belongs to no cluster yet")
+    return page if page.get("cluster_id") else AdminError(page.get("reason", "it belongs to no cluster yet"))
 
 
 def _has_bad_file(page: Page) -> bool:

@@ -218,6 +218,11 @@ class Page(TypedDict, total=False):
     restored_from: Origin
     restore: dict[str, str | int]
 
+    # Only while a full disk keeps the node from starting. The page then has little else.
+    state: str
+    reason: str
+    free_bytes: int
+
     # Only from the client port:
     sickness: str | None
     store_full: str | None

@@ -26,10 +26,23 @@ def diagnose(
         options: For the commands in the ways out.
         silence: The text of the only problem if there is no page.
     """
-    survey = Survey(pages, options)
-    if not survey.pages:
+    surveys = [Survey(each, options) for each in _by_cluster(pages)]
+    if not surveys:
         return [Problem(CRITICAL, "KvorumInsufficientMembers", silence, "check the address, and that the nodes run")]
-    found = (
+    found = dict.fromkeys(problem for survey in surveys for problem in _apply_rules(survey, now_ms))
+    return sorted(found, key=lambda problem: problem.level != CRITICAL)
+
+
+def _by_cluster(pages: Iterable[Page]) -> Iterable[list[Page]]:
+    """Clusters share node ids, and advice must not name a node of another one. An empty node counts for the first."""
+    clusters: dict[str, list[Page]] = {}
+    for page in sorted(pages, key=lambda page: not page.get("cluster_id")):
+        clusters.setdefault(page.get("cluster_id") or next(iter(clusters), ""), []).append(page)
+    return clusters.values()
+
+
+def _apply_rules(survey: Survey, now_ms: float) -> Iterable[Problem]:
+    return (
         *quorum.problems(survey),
         *sickness.problems(survey),
         *soundness.problems(survey, now_ms),
@@ -38,4 +51,3 @@ def diagnose(
         *access.problems(survey),
         *backups.problems(survey, now_ms),
     )
-    return sorted(dict.fromkeys(found), key=lambda problem: problem.level != CRITICAL)

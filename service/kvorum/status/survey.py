@@ -99,7 +99,8 @@ class Survey:
         """The page of 0.12.0 names the pod, but not its namespace."""
         pods = (page["kubernetes"] for page in self.pages if "pod" in page.get("kubernetes", {}))
         pod = max(pods, key=lambda each: "namespace" in each, default=None) or {}
-        endpoints = {node.node_id: node.seat["client_endpoint"] for node in self.members}
+        seats = (seat for page in reversed(self.pages) for seat in page.get("members", ()))
+        endpoints = {seat["node_id"]: seat["client_endpoint"] for seat in seats}
         return Site(endpoints, pod.get("pod", "").rpartition("-")[0], pod.get("namespace", ""), options)
 
     @property

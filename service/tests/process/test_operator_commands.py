@@ -226,7 +226,7 @@ def test_operator_who_restores_on_every_node_is_told_that_these_are_several_clus
         found = kvorum("status", "-e", endpoints)
         assert found.returncode
         assert "these nodes belong to different clusters" in found.stdout + found.stderr
-        assert f" refuses {restored.endpoints[0]}, because " in found.stdout
+        assert f" refuses node 0 at {restored.endpoints[0]}, because " in found.stdout
         assert kvorum("check", "-e", endpoints).returncode == 4
 
 

@@ -20,7 +20,7 @@ def test_console_names_a_sick_node_and_links_its_runbook(open_tab, nodes):
     tab = open_tab(f"http://{leader.http_endpoint}/console/")
     with starved(sick):
         expect(tab.cell(sick.endpoint, "Health")).to_contain_text("cpu, stepped aside")
-        banner = tab.main.locator(".banner", has_text=f"Node {nodes.nodes.index(sick)} is sick (cpu)")
+        banner = tab.main.locator(".banner", has_text=f"{sick.endpoint} is sick (cpu)")
         tab.inspect("sick")
         banner.get_by_role("link", name="Runbook").click()
     expect(tab.main.get_by_role("heading", name="KvorumNodeSick")).to_be_visible()

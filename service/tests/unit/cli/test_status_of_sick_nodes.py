@@ -28,7 +28,10 @@ def run(monkeypatch, capsys):
 
         async def read_pages(_nodes):
             settings = {"cluster_version": 1, "algorithm": "raft", "engine": "rocksdict", "read_consistency": "local"}
-            return {place: settings | {"node_id": int(place[3])} | page for place, page in (pages or {}).items()}
+            return {
+                place: ({} if "state" in page else settings) | {"node_id": int(place[3])} | page
+                for place, page in (pages or {}).items()
+            }
 
         async def no_overview(_target, _endpoint):
             return {}
@@ -100,6 +103,13 @@ def test_node_whose_client_port_has_closed_is_shown_as_stopping(run):
     assert "node 2 at kv-2:9090 is stopping." in text
     assert [word for word in ("in contact", "unreachable") if word in text] == []
     assert json.loads(run(answers, "json", pages)[1])["nodes"][2]["stopping"] is True
+
+
+def test_node_that_a_full_disk_keeps_from_starting_is_named(run):
+    """Its page has hardly any fields, and may be the only one."""
+    pages = {"kv-2:9090": {"state": "waiting for disk space", "checks": {"disk_space": False}}}
+
+    assert "critical: node 2 at kv-2:9090 is sick (full)" in run({"kv-0": answer(0, "leader")}, pages=pages)[1]
 
 
 def test_limits_are_named_before_and_when_they_are_reached(run):

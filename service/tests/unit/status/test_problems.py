@@ -100,6 +100,14 @@ def test_unready_pod_is_said_to_block_drains():
     assert (unready.text.startswith("pod kv-1 is not Ready"), "disruption budget" in unready.way_out) == (True, True)
 
 
+def test_advice_for_a_node_of_another_cluster_names_that_node():
+    """Both clusters have a node 0."""
+    alone = [seats({"client_endpoint": "other:1"})[0]]
+    (problem,) = found(page(cluster_id="a"), page(cluster_id="b", term=1, members=alone, damage={"fault": "read"}))
+
+    assert "member rebuild 0 --endpoints other:1`" in problem.way_out
+
+
 def test_releases_are_listed_from_old_to_new():
     """By their numbers, and not as text."""
     assert found(*CASES["VersionSkew"])[0].text == "the nodes run different releases: 0.9.0, 0.10.0"
