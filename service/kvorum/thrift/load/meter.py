@@ -35,9 +35,11 @@ LOOK_S: Final = 15.0
 
 LOOKS_MAX: Final = 8
 
-EXACT_CALLS_OF_NODE: Final = 500
-EXACT_CALLS_OF_CLIENT: Final = 32
-"""Sampling begins when both are passed since the latest request of a looker. It grows thinner with each multiple."""
+EXACT_CALLS: Final = 250
+"""
+A client is sampled once the node has had so many calls since a looker's latest request, and the client its equal share
+of them. The sample grows thinner with each multiple.
+"""
 
 _CROWDED: Final = f"{LOOKS_MAX} others already look at the load of this node; end a kvorum top or a console"
 
@@ -115,5 +117,5 @@ class Meter:
             look.add(client, whole, parts)
         self._calls[client] += round(whole.calls)
         self._calls_total += round(whole.calls)
-        stride = min(self._calls[client] // EXACT_CALLS_OF_CLIENT, self._calls_total // EXACT_CALLS_OF_NODE)
-        self._strides[caller] = 1.0 + stride
+        calls = min(self._calls[client] * len(self._calls), self._calls_total)
+        self._strides[caller] = 1.0 + calls // EXACT_CALLS

@@ -206,7 +206,7 @@ async def test_busy_client_is_sampled_and_its_rare_large_write_is_not(edge, monk
     """The estimate is near, few calls are booked, and a quiet client's figures are exact."""
     busy, quiet, booked = await named(edge, "busy"), await named(edge, "quiet"), []
     the_meter, book = edge.server.edge.meter, meter.Meter.book
-    monkeypatch.setattr(meter, "EXACT_CALLS_OF_NODE", 100)
+    monkeypatch.setattr(meter, "EXACT_CALLS", 100)
     monkeypatch.setattr(the_meter, "_draw", random.Random(1).random)
     monkeypatch.setattr(the_meter, "book", lambda *event: booked.append(book(the_meter, *event)))
     await (looker := Looker(edge)).fetch()
@@ -223,6 +223,22 @@ async def test_busy_client_is_sampled_and_its_rare_large_write_is_not(edge, monk
     assert keys["hot (raw)"]["calls_per_s"] == pytest.approx(3000, rel=0.2)
     assert (keys["film (raw)"]["bytes_in_per_s"], keys["calm (raw)"]["calls_per_s"]) == (100_004, 3)
     assert len(booked) < 1200  # of 6,000 events
+
+
+async def test_many_clients_share_one_sample(edge, monkeypatch):
+    """Each of them is quiet, but booking all their calls would slow the node down."""
+    lines, the_meter, booked = [await named(edge, f"pod {n}") for n in range(60)], edge.server.edge.meter, []
+    monkeypatch.setattr(meter, "EXACT_CALLS", 50)
+    monkeypatch.setattr(the_meter, "_draw", random.Random(1).random)
+    monkeypatch.setattr(the_meter, "book", lambda *event: booked.append(meter.Meter.book(the_meter, *event)))
+    await (looker := Looker(edge)).fetch()
+
+    get = message("get", key=b"hot")
+    for line in lines * 30:
+        line.send(get)
+
+    assert (await looker.sees("keys"))["hot (raw)"]["calls_per_s"] == pytest.approx(1800, rel=0.25)
+    assert len(booked) < 900  # of 3,600 events
 
 
 def test_many_different_keys_hide_neither_the_hot_nor_the_large_one():
