@@ -79,6 +79,7 @@ def _of_scaling(survey: Survey) -> Iterator[Problem]:
     if stopped := scaled_away(survey):
         pods = ", ".join(map(survey.site.pod, stopped))
         level, text = CRITICAL, f"the scale-down is blocked: it has stopped {pods}, which the quorum still needs"
+        text += f" ({reasons[0]})" if reasons else ""
     elif reasons:
         level, text = WARNING, f"scaling is blocked: {reasons[0]}"
     else:

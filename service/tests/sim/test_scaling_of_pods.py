@@ -392,7 +392,7 @@ def test_cluster_that_comes_back_too_small_says_how_far_to_scale(seed) -> None:
         assert "scale to at least 2" in pods.scalers[0].status()["reason"]
         told = "scale to at least 2: of 3 voters only 1 may run, 2 are needed"
         await pods.world.until(
-            lambda: told in [notice.text for notice in pods.notices], within_s=60, what="an Event says so"
+            lambda: any(told in notice.text for notice in pods.notices), within_s=60, what="an Event says so"
         )
         pods.scale(2)
         await pods.world.until(lambda: pods.world.leader() is not None, within_s=60, what="a leader")

@@ -28,7 +28,7 @@ export function locksView(fields, signal) {
     rows.length
       ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row))
       : empty("Nobody holds a lock", "Only the subspaces that you may read were searched. A program takes a lock with db.lock(name)."),
-    rows.length > 0 && h("p.muted.foot", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE")),
+    rows.length > 0 && h("p.muted.foot", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE --url URL")),
     pager("locks", fields, next));
   const about = "Locks, semaphores and elections: who holds them, and who waits.";
   return { main: locks, draw: () => [heading("Locks", about), loaded(locks, draw)] };
