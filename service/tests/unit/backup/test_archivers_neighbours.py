@@ -1,4 +1,4 @@
-"""The archiver beside another one, nodes of 0.4.0, and volumes that were set back."""
+"""The archiver beside another one, and volumes that were set back."""
 
 from datetime import timedelta
 
@@ -6,7 +6,7 @@ import pytest
 from typer.testing import CliRunner
 
 from kvorum.admin.client import AdminError
-from kvorum.app.administration.last_backup import HOLD_S, BackupRecord
+from kvorum.app.administration.last_backup import HOLD_S
 from kvorum.backup.archive import Listing
 from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError
@@ -43,14 +43,6 @@ def test_rollout_runs_two_archivers_for_a_while(operator, key):
         operator.does("write rounds")
     operator.does("write settle settle").must_give_the_cluster("the new archiver")
     assert (backups(operator) == 1) == (key is KEYS[1])
-
-
-def test_nodes_of_0_4_0_cost_one_backup_for_each_start(operator, monkeypatch):
-    """They know no keys."""
-    head = BackupRecord.for_archiver
-    monkeypatch.setattr(BackupRecord, "for_archiver", lambda record: {"last_backup": head(record)["last_backup"]})
-    operator.does("stop write start settle write settle write settle").must_give_the_cluster("the archive")
-    assert backups(operator) == 2
 
 
 @pytest.mark.extended(after=1)

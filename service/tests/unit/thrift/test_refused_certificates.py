@@ -12,7 +12,6 @@ from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from kvorum.security import certificates
 from kvorum.security.certificates import Credentials, Files
 from kvorum.security.handshakes import Handshakes
 from kvorum_client import CertificateRefusedError, KvorumClient, Tls, UnavailableError
@@ -87,24 +86,21 @@ def for_servers(rig):
 
 @pytest.mark.slow
 @pytest.mark.essential(cases=2)
-@pytest.mark.parametrize("sends_alerts", [True, False])
 @pytest.mark.parametrize(
-    ("flaw", "by_alert", "by_check"),
+    ("flaw", "words"),
     [
-        (expired, "has expired", "has expired"),
-        (early, "not valid yet", "not yet valid"),
-        (of_another_ca, "not signed by a CA", "issuer"),
-        (of_a_namesake, "has the same name", "signature"),
-        (for_servers, "key usage", "purpose"),
+        (expired, "has expired"),
+        (early, "not valid yet"),
+        (of_another_ca, "not signed by a CA"),
+        (of_a_namesake, "has the same name"),
+        (for_servers, "key usage"),
     ],
 )
-async def test_each_flaw_is_named_and_a_renewal_ends_it(rig, monkeypatch, flaw, by_alert, by_check, sends_alerts):
-    """Also at a node that hangs up without an alert, as those of 0.5.0 do. The write is not in doubt."""
-    if not sends_alerts:
-        monkeypatch.setattr(certificates, "_Accepted", certificates._Tls)
+async def test_each_flaw_is_named_and_a_renewal_ends_it(rig, flaw, words):
+    """The write is not in doubt."""
     flaw(rig)
     client = await rig.client((await rig.node()).port)
-    with pytest.raises(CertificateRefusedError, match=f"shop.pem.*{by_alert if sends_alerts else by_check}") as caught:
+    with pytest.raises(CertificateRefusedError, match=f"shop.pem.*{words}") as caught:
         await client.set(b"k", b"v")
     assert (caught.value.outcome_known, caught.value.transient) == (True, True)
     assert rig.told == [str(caught.value)]
