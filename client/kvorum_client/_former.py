@@ -20,6 +20,7 @@ _MODULES: Final = {
     "backends._django_sessions": "backends._django.sessions",
     "backends._lock": "backends._django.lock",
     "backends._sweeper": "backends._caches.durable.sweeper",
+    "connection": "_connections.connection",
     "counters": "_base.counters",
     "database.cbor": "database.values.cbor",
     "database.changes": "database.watches.changes",
@@ -35,6 +36,7 @@ _MODULES: Final = {
     "tasks.stored_schedules": "tasks._stored.stored_schedules",
     "tls": "_connections.tls",
     "tokens": "_connections.tokens",
+    "watch": "_calls.watch",
 }
 PRESENT_PATH: Final = {f"kvorum_client.{stored}": f"kvorum_client.{present}" for stored, present in _MODULES.items()}
 

@@ -30,6 +30,13 @@ import pickle, sys
 info, stats, change, *others = values = pickle.loads(bytes.fromhex(sys.argv[1]))
 print(info.task, stats.waiting, change.value, *(f"{type(each).__module__}.{type(each).__name__}" for each in values))
 """
+ERRORS = """
+import kvorum
+kinds = [kvorum.KvorumError]
+for kind in kinds:
+    kinds += kind.__subclasses__()
+    print(f"{kind.__module__}.{kind.__name__}")
+"""
 IMPORT = """
 import importlib, sys
 for path in sys.argv[1:]:
@@ -58,6 +65,15 @@ def test_pickles_pass_between_the_releases(old):
 
     assert read == output([*writer.python, "-c", LOAD, pickled])
     assert "kvorum_client.tasks.records.JobInfo" in read
+
+
+@pytest.mark.fresh_interpreter
+def test_errors_keep_their_paths():
+    """Also those that programs know only by a base class, since a dead letter names the class that was raised."""
+    previous, today = ({*output([*each.python, "-c", ERRORS]).split()} for each in (PREVIOUS, TODAY))
+
+    assert "kvorum_client.watch._HistoryWentBackError" in previous
+    assert previous <= today
 
 
 def test_public_classes_can_be_inspected():

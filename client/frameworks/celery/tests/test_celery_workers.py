@@ -110,7 +110,7 @@ def test_a_task_that_holds_the_gil_keeps_its_message(url, make_site):
 
 def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
     """A task that asks to be requeued is not."""
-    sooner = "from kvorum_client.celery import _stored\n_stored.DEATHS_MAX = 2\n"
+    sooner = "from kvorum_client.celery import stored\nstored.DEATHS_MAX = 2\n"
     site = make_site(url, MORE + sooner, worker_lost_wait=0.1)
     for how in "crash", "exit":
         site.task("killer", how).delay()
