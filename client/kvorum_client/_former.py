@@ -22,6 +22,7 @@ _MODULES: Final = {
     "backends._sweeper": "backends._caches.durable.sweeper",
     "connection": "_connections.connection",
     "counters": "_base.counters",
+    "database._aio.cbor": "database.values.cbor",  # 0.6.0 to 0.12.0 stored either path
     "database.cbor": "database.values.cbor",
     "database.changes": "database.watches.changes",
     "database.codecs": "database.values.codecs",
@@ -67,6 +68,8 @@ class _Importer:
     """Finds and loads a former path whose module nothing has loaded yet."""
 
     def find_spec(self, name: str, _path: object = None, _target: object = None) -> ModuleSpec | None:
+        if name == "kvorum_client.database._aio":  # an empty package, as the parent of a former path
+            return ModuleSpec(name, None, is_package=True)
         return ModuleSpec(name, self) if name in PRESENT_PATH else None  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:

@@ -23,6 +23,8 @@ with kvorum.connect("memory:") as db:
     values = [job.info(), app.queue("default").stats(), next(changes), kvorum.Subspace(("shop",))]
     values += [kvorum.Queue(db, "mail").stats(), kvorum.LockHolder("ana", 7), kvorum.JobLostError("lost")]
 values += [kvorum.SoftTimeoutError("late"), kvorum.JobNotFoundError("gone"), kvorum.NotACounterError("text")]
+with kvorum.connect("memory:?values=cbor") as db, db.mirror() as mirror:  # loads its codec after all else
+    values += [mirror.snapshot()]
 print(pickle.dumps(values).hex())
 """
 LOAD = """
@@ -49,7 +51,8 @@ for path in sys.argv[1:]:
 def test_each_stored_path_leads_to_a_class_that_bears_it(reverse):
     """In a new interpreter, so that some paths are imported before their module is loaded, and some after."""
     needs_django = "kvorum_client.backends._django."
-    paths = [stored for stored, present in PRESENT_PATH.items() if not present.startswith(needs_django)]
+    paths = {stored for stored, present in PRESENT_PATH.items() if not present.startswith(needs_django)}
+    paths.remove("kvorum_client.database._aio.cbor")  # its class bears its other path
 
     output([*TODAY.python, "-c", IMPORT, *sorted(paths, reverse=reverse)])
 

@@ -46,6 +46,7 @@ cbor2.loads(cbor2.dumps([date.min, datetime(2000, 1, 1, tzinfo=UTC)]))  # it kee
 class CborCodec:
     """What JSON takes, and bytes, dates and times, UUID, Decimal, sets, and dicts with any of these as keys."""
 
+    __module__ = "kvorum_client.database.cbor"  # as pickles record it; this module loads after `keep_former_paths`
     reads_counters = True
 
     def encode(self, value: Any) -> bytes:
