@@ -61,9 +61,9 @@ def _of_overview(overview: Mapping[str, Any]) -> Page:
             "problems": [f"some declared users cannot be applied: {_WITHHELD}"] if overview["access_problems"] else [],
         },
     }
-    if overview["backup_failed"]:
+    if overview.get("backup_failed"):
         page["backup_failure"] = {"text": _WITHHELD}
-    if archive := overview["archive"]:
+    if archive := overview.get("archive"):
         page["archive"] = archive | {"failure": _WITHHELD if archive["failure"] else None}
     page |= overview.get("page", {})
     page["kubernetes"] = page.get("kubernetes", {}) | {"placement": overview.get("placement", {})}

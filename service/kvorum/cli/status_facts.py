@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 def fact_lines(pages: Sequence[Page]) -> Iterator[str]:
     """From the pages of the nodes' HTTP ports."""
     survey = Survey(pages)
-    if started := [page for page in survey.pages if "state" not in page]:
-        yield from version_lines(started)
-        yield from _setting_lines(started)
+    if with_settings := [page for page in survey.pages if "read_consistency" in page]:
+        yield from version_lines(with_settings)
+        yield from _setting_lines(with_settings)
     yield from describe_access(closed=is_closed(survey))
     yield from _backup_lines(pages)
     if archive := newest(page.get("archive") for page in pages):
@@ -94,7 +94,7 @@ def _scan_lines(pages: Sequence[Page]) -> Iterator[str]:
     scans = [page["scan"] for page in pages if "scan" in page]
     if last := newest(scan["last_complete"] for scan in scans):
         yield f"last complete scan: {last['time']}"
-    if shares := [share for scan in scans if (share := scan["progress"]) is not None]:
+    if shares := [share for scan in scans if (share := scan.get("progress")) is not None]:
         yield f"a scan is running: about {max(shares):.0%} done"
 
 

@@ -111,7 +111,7 @@ class Versions:
         if greeting is None:
             if not member.incarnation:
                 return NEWEST, ""
-            return 0, "it does not answer, so nobody knows which release it runs"
+            return 0, "it does not answer, or its peers refuse it"
         if greeting.applies < NEWEST:
             return greeting.applies, f"it runs release {greeting.version}, which knows up to {greeting.applies}"
         return min(greeting.allows, NEWEST), "its cluster.version_max"

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from kvorum.cli.status_facts import describe_read_consistency, version_lines
+from kvorum.admin.pages import page_of
+from kvorum.cli.status_facts import describe_read_consistency, fact_lines, version_lines
+from kvorum_client import NodeStatus
 
 
 def test_empty_node_does_not_lower_the_version():
@@ -20,3 +22,13 @@ def test_read_consistency_is_named_for_each_node_during_a_rollout():
     """One node may answer at two addresses."""
     old, new = {"node_id": 0, "read_consistency": "linearizable"}, {"node_id": 1, "read_consistency": "local"}
     assert describe_read_consistency([new, old, new]) == "read consistency linearizable on node 0, local on node 1"
+
+
+def test_pages_of_refused_releases_lack_fields():
+    """Whoever skips a release by mistake needs this command to learn why the new node is refused."""
+    new = {"cluster_version": 8, "algorithm": "raft", "engine": "rocksdict", "read_consistency": "local"}
+    overview = {"step_s": 2, "checks": {}, "last_backup": None}
+    overview |= dict.fromkeys(("closed", "closed_wanted", "access_problems"), False)
+    old = page_of(NodeStatus("", 0, "leader", 3, 0, "kv-0:9090", 9, 9, 0, (), "0.3.0", 5), overview)
+    pages = [old, {"node_id": 1, "scan": {"last_complete": None}}, {"node_id": 2, **new}]
+    assert {"cluster version 8", "read consistency local"} <= {*fact_lines(pages)}

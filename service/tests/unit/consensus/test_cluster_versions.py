@@ -62,7 +62,7 @@ def test_version_rises_once_and_nothing_else_changes_meanwhile():
         (Leader(OLD), 1, f"it runs release 0.12.0, which knows up to {FLOOR}"),
         (Leader(learner=OLD), 2, f"it runs release 0.12.0, which knows up to {FLOOR}"),
         (Leader(learner=OLD, incarnation=0), 2, f"it runs release 0.12.0, which knows up to {FLOOR}"),
-        (Leader(None), 1, "it does not answer, so nobody knows which release it runs"),
+        (Leader(None), 1, "it does not answer, or its peers refuse it"),
         (Leader(replace(NEW, allows=FLOOR)), 1, "its cluster.version_max"),
         (Leader(own_max=FLOOR), 0, "its cluster.version_max"),
     ],
