@@ -16,7 +16,7 @@ class Subspace:
     """
     A namespace of keys with a common tuple prefix.
 
-    It works like `FoundationDB's subspace <https://apple.github.io/foundationdb/developer-guide.html>`_.
+    It works like a subspace of FoundationDB.
     ``Subspace(("app",))`` does not contain the keys of ``Subspace(("app2",))``.
     """
 

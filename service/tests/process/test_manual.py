@@ -103,7 +103,7 @@ def test_documentation_builds_and_every_link_leads_somewhere():
     """
     `make docs` fails on a link to a page or a heading that does not exist. The navigation has every page.
 
-    The API reference has the public paths, inherited methods, and back ends whose frameworks are not installed.
+    The API reference has the public paths, constructors, inherited methods, and back ends without their frameworks.
     """
     built = subprocess.run(
         [sys.executable, str(DOCS / "scripts/build_site.py")], capture_output=True, text=True, timeout=240, check=False
@@ -118,6 +118,10 @@ def test_documentation_builds_and_every_link_leads_somewhere():
     assert {f"kvorum.{name}" for name in kvorum.__all__} <= described
     assert {"kvorum.Transaction.get", "kvorum_client.backends.django.SessionStore.load"} <= described
     assert [name for name in described if "._" in name or ".database." in name] == []
+    text = re.sub(r"<[^>]+>|\s", "", reference)
+    assert [
+        name for name in ("Queue", "Semaphore", "Election", "AsyncSubscription") if f";{name}(db:" not in text
+    ] == []
 
 
 # --- the README and the pages for operators ------------------------------------------------------------------------

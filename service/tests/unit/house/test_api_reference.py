@@ -11,7 +11,7 @@ PAGE = (ROOT / "docs/api.md").read_text(encoding="utf-8")
 
 def test_reference_has_the_names_of_kvorum():
     """It has each public name once, and no other."""
-    members = re.search(r"^::: kvorum\n.*?members: \[(.*?)\]", PAGE, re.MULTILINE | re.DOTALL)[1]
+    members = " ".join(re.findall(r"^::: kvorum\n.*?members: \[(.*?)\]", PAGE, re.MULTILINE | re.DOTALL))
     named = re.findall(r"\w+", members) + re.findall(r"^::: kvorum\.(\w+)$", PAGE, re.MULTILINE)
 
     assert sorted(named) == sorted(kvorum.__all__)
