@@ -1,5 +1,6 @@
 """Every `kvorum` command in the pages and the chart's notes goes through the real parser. None of them is run."""
 
+import re
 import shlex
 import subprocess
 
@@ -47,3 +48,13 @@ def test_option_that_ends_the_command_is_accepted(line):
     (words,) = commands(line)
 
     assert complaint(words, whole=True) is None
+
+
+@pytest.mark.slow
+def test_every_documented_variable_of_make_is_read():
+    """A variable that nothing reads is ignored in silence."""
+    shown = ["git", "grep", "-hoE", r"make [a-z -]+ [A-Z_]+=", "--", "*.md", ":!CHANGELOG.md"]
+    names = {line.split()[-1][:-1] for line in subprocess.check_output(shown, cwd=ROOT, text=True).splitlines()}
+
+    assert "OPTIONS" in names
+    assert names <= set(re.findall(r"\$\((\w+)\)", (ROOT / "Makefile").read_text()))
