@@ -58,6 +58,9 @@ _FIELDS: Final = {
 _TITLES: Final = ("calls/s", "writes/s", "in B/s", "out B/s", "conflicts/s", "time")
 _KEY_CELLS_MAX: Final = 60
 """A longer key pushes only its own line to the right."""
+_KEY_CELLS_MIN: Final = 24
+_SPARED: Final = ("conns", "writes/s", "in B/s", "out B/s", "conflicts/s", "address", "calls/s")
+"""A narrow terminal loses these columns, in this order, until the last column has `_KEY_CELLS_MIN` cells."""
 _URL: Final = url_option("Show only the calls for keys below the path of this URL. Default: all calls.")
 
 
@@ -149,7 +152,7 @@ async def _show_live(ask: Ask, home: bytes, view: _View) -> None:
             try:
                 sums.add(await ask())
                 found = sums.shown()
-                lines = [*_warnings(found, view.by), *view.lines(found)]
+                lines = [*_warnings(found, view.by), *view.lines(found, terminal.width)]
             except PermissionDeniedError:
                 raise
             except KvorumError as problem:
@@ -169,11 +172,12 @@ class _View:
 
     def __init__(self, by: By, sort: Sort, prefix: bytes) -> None:
         self.by, self._field, self._prefix = by, _FIELDS[sort], prefix
+        self._spared = [title for title in _SPARED if title != _TITLES[list(Sort).index(sort)]]
 
     def rows(self, found: dict[str, Any]) -> list[dict[str, Any]]:
         return sorted(found[f"{self.by}s"], key=lambda row: -row[self._field])
 
-    def lines(self, found: dict[str, Any]) -> list[str]:
+    def lines(self, found: dict[str, Any], width: float = math.inf) -> list[str]:
         answered = sum(not node["problem"] for node in found["nodes"])
         where = f", only the subspace {usage.path_of(self._prefix)}" if self._prefix else ""
         heading = f"{answered} of {len(found['nodes'])} nodes, {found['seconds']:.1f} s{where}"
@@ -182,10 +186,17 @@ class _View:
             for row in self.rows(found):
                 names = row["user"], _program(row) or "-", row["address"]
                 cells.append([*names, f"{row['connections']:,.0f}", *_figures(row), *(row["keys"] or [""])[:1]])
-            return [heading, *_aligned(cells, names=3)]
+            return [heading, *_aligned(self._narrowed(cells, width))]
         cells = [["key", *_TITLES, "mostly by"]]
         cells += ([row["key"], *_figures(row), _who(row["client"])] for row in self.rows(found))
-        return [heading, *_aligned(cells, names=1)]
+        return [heading, *_aligned(self._narrowed(cells, width))]
+
+    def _narrowed(self, cells: list[list[str]], width: float) -> list[list[str]]:
+        for title in self._spared:
+            if title in cells[0] and sum(each + 2 for each in _widths(cells)) + _KEY_CELLS_MIN > width:
+                place = cells[0].index(title)
+                cells = [line[:place] + line[place + 1 :] for line in cells]
+        return cells
 
 
 def _program(client: dict[str, Any]) -> str:
@@ -201,13 +212,20 @@ def _figures(row: dict[str, Any]) -> list[str]:
     return [*(f"{rate:,.1f}" if 0 < rate < 10 else f"{rate:,.0f}" for rate in rates), f"{share:.0%}"]
 
 
-def _aligned(cells: list[list[str]], names: int) -> list[str]:
-    """The first columns are ``names``, and the last one is text too. Those between are figures."""
+def _widths(cells: list[list[str]]) -> list[int]:
+    """Of all columns but the last one."""
     from rich.cells import cell_len
 
-    widths = [min(max(map(cell_len, column)), _KEY_CELLS_MAX) for column in zip(*cells, strict=True)]
-    lines = []
-    for *line, last in cells:
-        left = (text + " " * (width - cell_len(text)) for text, width in zip(line[:names], widths, strict=False))
-        lines.append("  ".join((*left, *map(str.rjust, line[names:], widths[names:]), last)).rstrip())
-    return lines
+    return [min(max(map(cell_len, column)), _KEY_CELLS_MAX) for column in zip(*cells, strict=True)][:-1]
+
+
+def _aligned(cells: list[list[str]]) -> list[str]:
+    """The first line has the titles. Figures go to the right, and text to the left."""
+    from rich.cells import cell_len
+
+    def padded(text: str, title: str, width: int) -> str:
+        padding = " " * (width - cell_len(text))
+        return padding + text if title in {"conns", *_TITLES} else text + padding
+
+    widths = _widths(cells)
+    return ["  ".join((*map(padded, line, cells[0], widths), last)).rstrip() for *line, last in cells]
