@@ -70,9 +70,9 @@ def _of_overview(overview: Mapping[str, Any]) -> Page:
     return page
 
 
-def tls_flags(tls: Tls | None) -> tuple[str, ...]:
+def tls_flags(tls: Tls | None) -> tuple[str, ...] | None:
     """The options with which an advised command connects as the reader does."""
     if tls is None:
-        return ()
+        return None
     files = {"--ca-file": tls.ca_file, "--cert-file": tls.cert_file, "--key-file": tls.key_file}
     return tuple(word for flag, file in files.items() if file for word in (flag, str(file)))

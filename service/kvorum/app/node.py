@@ -144,7 +144,7 @@ class Node:
         self.scaler = self._make_scaler()
         self._peer_notes = PeerNotesFile(self.directory, self._logger)
         self.scheduler = Scheduler(monotonic, loop.call_soon)
-        advice = advise_on_damage(settings.pod, settings.node_id, settings.advertise_endpoint)
+        advice = advise_on_damage(settings)
         self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log), advice, self._logger)
         dependencies = self._dependencies()
         self.consensus, self.cluster, self.routing, self.cache = self._make_rooms(dependencies)

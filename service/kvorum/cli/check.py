@@ -84,11 +84,11 @@ def _verdict(reports: list[Report], failed: int, flaws: list[str]) -> str:
     return f"{verdict}: {sum(report.member.voter for report in reports)} voters of {len(reports)} members checked"
 
 
-async def _why_no_leader(nodes: list[Node]) -> str:
+async def _why_no_leader(target: Target, nodes: list[Node]) -> str:
     """How many nodes answer, and below that the problems that their pages show."""
     problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
     pages = await read_pages(nodes)
-    found = diagnose(pages.values(), time.time() * 1000) if pages else ()
+    found = diagnose(pages.values(), time.time() * 1000, options_of(target, nodes)) if pages else ()
     return "\n".join([without_leader(nodes) + problem, *map(str, found)])
 
 
@@ -110,7 +110,7 @@ async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
             return view
         reason = without_leader(nodes)
         if time.monotonic() >= deadline:
-            raise UnavailableError(await _why_no_leader(nodes))
+            raise UnavailableError(await _why_no_leader(asked.target, nodes))
         if reason != told:
             say_waiting(reason)
             told = reason

@@ -44,7 +44,7 @@ class NodeSource:
     def __init__(self, node: Node) -> None:
         self._server, self._settings, self._status = node.server, node.settings, node.consensus.status
         self._page = partial(reports.status, node)
-        self.options = Options(("--ca-file", "CA_FILE") if node.settings.tls.required else ())
+        self.options = Options.of_node(node.settings)
         own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
         self._callers = Callers(names=[*own, *node.settings.console.hosts])
         self._sessions: dict[Visitor, KvorumClient] = {}

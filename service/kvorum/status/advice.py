@@ -9,14 +9,17 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import REBUILD
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, join_endpoint, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kvorum.config.pod import Pod
+    from kvorum.config.settings import Settings
 
 RUNBOOKS: Final = "docs/operations/runbooks.md"
 
@@ -30,10 +33,20 @@ def runbook_of(alert: str) -> str:
 class Options:
     """What a command needs outside Kubernetes beside a node's endpoint. A pod has all that in its environment."""
 
-    tls: tuple[str, ...] = ()
-    """Such as ``--ca-file`` and its value."""
+    tls: tuple[str, ...] | None = None
+    """Such as ``--ca-file`` and its value. Empty for TLS with the system's CAs, and None without TLS."""
     http_endpoints: Mapping[int, str] = field(default_factory=dict)
     """By node, if the HTTP ports are not the usual ones."""
+
+    @classmethod
+    def of_node(cls, settings: Settings) -> Options:
+        """For the advice that a node gives. The command may run in any directory of its machine."""
+        ca_file = settings.tls.ca_file
+        tls = ("--ca-file", str(Path(ca_file).absolute())) if ca_file else ()
+        host, port = split_endpoint(settings.advertise_endpoint)
+        http_port, usual_port = settings.http_port, port - HTTP_PORT_DISTANCE
+        https = {settings.node_id: join_endpoint(host, http_port)} if http_port and http_port != usual_port else {}
+        return cls(tls if settings.tls.required else None, https)
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,17 +99,25 @@ class Site:
     def _command(self, node_id: int, *words: str) -> str:
         if self.statefulset:
             return self.kubectl("exec", self.pod(node_id), "-c", "kvorum", "--", "kvorum", *words)
-        places = {"--endpoints": self.endpoints, "--http-endpoints": self.options.http_endpoints}
-        flags = (word for flag, by_node in places.items() if node_id in by_node for word in (flag, by_node[node_id]))
-        return shlex.join(["kvorum", *self.options.tls, *words, *flags])
+        line = ["kvorum", *(self.options.tls or ()), *words]
+        if endpoint := self.endpoints.get(node_id):
+            # Without a file to name, only a URL can ask for TLS.
+            line += ["--url", f"kvorums://{endpoint}"] if self.options.tls == () else ["--endpoints", endpoint]
+        if http := self.options.http_endpoints.get(node_id):
+            line += ["--http-endpoints", http]
+        return shlex.join(line)
 
     def _run(self, node_id: int, line: str) -> str:
         return f"run `{line}`" + ("" if self.statefulset else f" on the machine of node {node_id}")
 
 
-def advise_on_damage(pod: Pod | None, node_id: int, endpoint: str) -> str:
-    """What a damaged node that runs says in its log and its errors. ``pod`` is None outside Kubernetes."""
-    site = Site({node_id: endpoint}) if pod is None else Site({}, pod.statefulset, pod.namespace)
+def advise_on_damage(settings: Settings) -> str:
+    """What a damaged node that runs says in its log and its errors."""
+    pod, node_id = settings.pod, settings.node_id
+    if pod is None:
+        site = Site({node_id: settings.advertise_endpoint}, options=Options.of_node(settings))
+    else:
+        site = Site({}, pod.statefulset, pod.namespace)
     runbook = runbook_of("KvorumNodeDamaged")
     return f"{site.rebuild(node_id)}. If the command refuses, it says what to do instead. See {runbook}"
 

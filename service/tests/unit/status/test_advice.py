@@ -2,11 +2,13 @@
 
 import pytest
 
-from kvorum.status.advice import Options
+from kvorum.config.load import Flags, load_settings
+from kvorum.status.advice import Options, advise_on_damage
 from tests.support.command_lines import commands, complaint
 from tests.unit.status.advised import advised_lines, in_runbooks, runs_elsewhere
 
 CHANGES = {"member", "leader", "access"}
+TLS = '[tls]\ncert_file = "tls.crt"\nkey_file = "tls.key"\n'
 
 
 @pytest.mark.slow
@@ -39,6 +41,32 @@ def test_command_outside_kubernetes_names_its_node_and_repeats_the_options():
 
     assert "kvorum --ca-file 'my ca.crt' member rebuild 1 --endpoints db1:9190 --http-endpoints db1:80" in lines
     assert {"--endpoints" in words for words in changes} == {True}
+
+
+def test_tls_with_the_cas_of_the_system_is_asked_for_by_a_url():
+    """No option names a file then, and `--endpoints` alone would connect without TLS."""
+    assert "kvorum member rebuild 1 --url kvorums://db1:9190" in advised_lines(in_pods=False, options=Options(()))
+
+
+@pytest.mark.parametrize(
+    ("settings", "line"),
+    [
+        (TLS + 'ca_file = "ca.crt"', "kvorum member rebuild 1 -e"),
+        (TLS + 'ca_file = "ca.crt"\nrequired = true', "kvorum --ca-file FOLDER/ca.crt member rebuild 1 -e"),
+        (TLS + "required = true", "kvorum member rebuild 1 --url kvorums://db1:9190"),
+        ("[http]\nport = 80", "kvorum member rebuild 1 -e --http-endpoints db1:80"),
+    ],
+)
+def test_node_advises_the_options_that_its_settings_require(settings, line, tmp_path, monkeypatch):
+    """The CA's path is absolute, because the operator is in another directory."""
+    monkeypatch.chdir(tmp_path)
+    file = tmp_path / "node.toml"
+    file.write_text(f'[deployment]\nreplica_endpoints = ["db0:9190", "db1:9190"]\n{settings}')
+    loaded, _ = load_settings(config_file=file, environment={}, flags=Flags(node_id=1))
+
+    advised = advise_on_damage(loaded).split("`")[1]
+
+    assert advised.replace("--endpoints db1:9190", "-e").replace(str(tmp_path), "FOLDER") == line
 
 
 def test_runbooks_save_no_backup_into_a_pod():
