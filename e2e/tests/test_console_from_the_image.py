@@ -67,7 +67,8 @@ def serves_its_files(console: str) -> None:
 
 def is_well(console: str) -> Any:
     view = ask(console, "cluster")
-    if view["problems"] or [member["health"] for member in view["members"]] != ["healthy"] * 3:
+    problems = {each["runbook"] for each in view["problems"]} - {"KvorumVolumeLow"}  # the volumes are the host's disk
+    if problems or [member["health"] for member in view["members"]] != ["healthy"] * 3:
         not_yet(f"{view['problems']}, {view['members']}")
     return view
 

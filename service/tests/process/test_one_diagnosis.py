@@ -3,7 +3,7 @@
 import json
 import signal
 
-from tests.process.console_page import Page, command
+from tests.process.console_page import OF_THIS_MACHINE, Page, command
 from tests.support import harness
 from tests.support.certificates import Authority
 from tests.unit.console.conftest import console
@@ -27,6 +27,7 @@ async def test_broken_certificate_file_shows_in_the_command_and_the_consoles(mak
         return [(each["level"], each["runbook"], each["text"], each["way_out"]) for each in view["problems"]]
 
     shown = json.loads(await command(peer, "status", "-o", "json"))["problems"]
+    shown = [each for each in shown if each["alert"] != OF_THIS_MACHINE]
     (wanted,) = ((*map(each.get, ("level", "alert", "text", "way_out")),) for each in shown if each["node_id"] == 0)
     assert wanted[1] == UNUSABLE
     assert f"warning: {wanted[2]}.\n  what to do: {wanted[3]}." in await command(peer, "status")
