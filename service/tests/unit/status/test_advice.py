@@ -2,10 +2,15 @@
 
 import pytest
 
+from kvorum.cli import check
+from kvorum.cli.nodes import Node
+from kvorum.cli.target import Target
 from kvorum.config.load import Flags, load_settings
 from kvorum.status.advice import Options, advise_on_damage
+from kvorum_client import Tls, UnavailableError
 from tests.support.command_lines import commands, complaint
 from tests.unit.status.advised import advised_lines, in_runbooks, runs_elsewhere
+from tests.unit.status.pages import page
 
 CHANGES = {"member", "leader", "access"}
 TLS = '[tls]\ncert_file = "tls.crt"\nkey_file = "tls.key"\n'
@@ -67,6 +72,18 @@ def test_node_advises_the_options_that_its_settings_require(settings, line, tmp_
     advised = advise_on_damage(loaded).split("`")[1]
 
     assert advised.replace("--endpoints db1:9190", "-e").replace(str(tmp_path), "FOLDER") == line
+
+
+async def test_check_without_a_leader_repeats_the_options(monkeypatch):
+    """It lists the problems of the pages that it can read."""
+
+    async def read_pages(_nodes):
+        return {"db1:9190": page(1, leader_id=None, damage={"fault": "checksum"})}
+
+    monkeypatch.setattr(check, "read_pages", read_pages)
+    nodes = [Node("db1:9190", 1, (), UnavailableError("no answer"))]
+
+    assert "`kvorum --ca-file ca.crt member rebuild 1" in await check._why_no_leader(Target(tls=Tls("ca.crt")), nodes)
 
 
 def test_runbooks_save_no_backup_into_a_pod():
