@@ -125,6 +125,8 @@ class Rebuilder:
             is_damaged=standing.is_damaged,
             store_bytes=files.bytes + files.unflushed_bytes,
             applied_index=standing.applied_index,
+            quorum=standing.members.quorum,
+            knows_dispute=bool(self._membership.differences().disputes),
             receivers=consensus.snapshots.busy_receivers,
         )
 

@@ -61,9 +61,11 @@ class Rejoiner:
         standing = self._standing
         if standing.machine is None or standing.is_sole_voter or standing.stops_soon or standing.removed:
             return False
-        has_withdrawn = not standing.has_space and standing.space.plan.is_headroom_used_up
         # A learner may be empty already.
-        return has_withdrawn or (self._consensus.snapshots.lacks_space and standing.membership == "voter")
+        return self._has_withdrawn() or (self._consensus.snapshots.lacks_space and standing.membership == "voter")
+
+    def _has_withdrawn(self) -> bool:
+        return not self._standing.has_space and self._standing.space.plan.is_headroom_used_up
 
     async def _attempt(self) -> None:
         standing, room_bytes = self._standing, 0.0
@@ -73,10 +75,18 @@ class Rejoiner:
                 return
             # Unfinished files come and go: those of a flush, a compaction or a snapshot.
             room_bytes = max(room_bytes, standing.space.plan.only_store_may_take_bytes)
+        await self._until_shortage_is_confirmed()
         others = [voter for voter in standing.members.voters if voter != standing.node_id]
         answers = [await self._rebuilder.ask(voter, begin=False) for voter in others]
         if self._is_trapped():
             self._decide([answer for answer in answers if isinstance(answer, Report)], room_bytes)
+
+    async def _until_shortage_is_confirmed(self) -> None:
+        """Or is over. The volume may have grown since the last snapshot failed, and the next one may take long."""
+        snapshots = self._consensus.snapshots
+        failures = snapshots.failed_total
+        while self._is_trapped() and not self._has_withdrawn() and snapshots.failed_total == failures:  # noqa: ASYNC110
+            await asyncio.sleep(LOOK_S)
 
     def _decide(self, reports: list[Report], room_bytes: float) -> None:
         """Safety: nothing is awaited here, so this node acknowledges no entry after the check."""
@@ -89,11 +99,19 @@ class Rejoiner:
         algorithm = self._consensus.settings.algorithm
         if not ALGORITHMS[algorithm].takes_changes:
             return f"{algorithm} gives an empty node no seat"
-        if self._cluster.birth.listed.alone:
-            return "its replica_endpoints list no other node, so without data it could form a second cluster"
+        if self._could_form_cluster():
+            return "its replica_endpoints list too few of the voters, so without data it could form a second cluster"
         if self._standing.damage.is_outvoted or self._cluster.membership.differences().disputes:
-            return "the replicas differ, and it may hold the only right copy"
+            return rules.MAY_BE_RIGHT
         return None
+
+    def _could_form_cluster(self) -> bool:
+        """A founder waits only for the nodes that it lists, and all voters beyond a quorum may discard at once."""
+        listed, members = self._cluster.birth.listed, self._standing.members
+        if listed.has_record or listed.founder != self._standing.node_id:
+            return False
+        awaited = {member.node_id for member in listed.members.members} - listed.without
+        return len(awaited.intersection(members.voters)) <= len(members.voters) - members.quorum
 
     def _flaw_of_peers(self, reports: list[Report], room_bytes: float) -> str | None:
         machine = self._standing.machine

@@ -30,6 +30,10 @@ class Phase:
     RUNNING: Final = (CHECKING, COPYING)
 
 
+_UNTOLD: Final = {"applied_index": 0, "quorum": 0, "knows_dispute": False}
+"""The fields that 0.12.0 leaves out."""
+
+
 @dataclass(frozen=True, slots=True)
 class Report:
     """One node at one moment."""
@@ -45,7 +49,10 @@ class Report:
     is_damaged: bool = False
     store_bytes: int = 0
     applied_index: int = 0
-    """0.12.0 does not tell it."""
+    quorum: int = 0
+    """Of the voters that this node knows. The asker may have missed a change of the members."""
+    knows_dispute: bool = False
+    """Whether replicas differ, and no majority agrees."""
     receivers: list[int] = field(default_factory=list)
     """The members that draw a snapshot from this node."""
 
@@ -57,7 +64,7 @@ class Report:
     def decode(cls, data: bytes) -> Self:
         """Ignores the fields of later releases. Raises RemoteError if the data hold no report."""
         try:
-            found = {"applied_index": 0} | json.loads(data)
+            found = _UNTOLD | json.loads(data)
             values = {each.name: found[each.name] for each in fields(cls)}
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             msg = f"the report on a rebuild does not parse: {error!r}"

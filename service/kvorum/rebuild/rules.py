@@ -28,6 +28,7 @@ ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
     "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
 )
+MAY_BE_RIGHT: Final = "the replicas differ, and it may hold the only right copy"
 TOO_SOON: Final = (
     "the node was rebuilt less than a day ago, so its disk may be dying. Have the disk checked; then run kvorum "
     f"member rebuild, or {REPLACE_VOLUME}"
@@ -77,7 +78,14 @@ def flaw_of_turn(peers: Sequence[Report], own_id: NodeId) -> str | None:
 
 
 def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, room_bytes: float) -> str | None:
-    """Safety: a quorum without this node must hold all that it has acknowledged, and its log ends at ``last_index``."""
+    """
+    Safety: a quorum without this node must hold all that it has acknowledged, and its log ends at ``last_index``.
+
+    A full node hears no news. So the other voters' word counts too, on disputes and on the size of a quorum.
+    """
+    if any(each.knows_dispute for each in voters):
+        return MAY_BE_RIGHT
+    quorum = max([quorum, *(each.quorum for each in voters)])
     holders = [each for each in voters if each.is_ready and not each.is_damaged and each.applied_index >= last_index]
     if len(holders) < quorum:
         return "no healthy majority has confirmed that it holds all of this node's writes; start the other nodes"

@@ -4,23 +4,28 @@ import asyncio
 
 import pytest
 
+from kvorum.cluster.changes import Action
 from kvorum.cluster.copies import Differences
 from kvorum.config.settings import Mvcc, Settings
+from kvorum.core.cluster import Configuration
 from kvorum.core.codec import encode_delete, encode_set
 from kvorum.core.errors import OutOfSpaceError
 from kvorum.rebuild.rejoiner import WATCH_S
 from kvorum.rebuild.report import Phase
+from kvorum_sim.copies.keys import row_of
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.process import Bounds
 from kvorum_sim.small_site import SmallVolume
 from kvorum_sim.space.stage import Stage, value_of
 from kvorum_sim.world import World
+from tests.support.worlds import made, votes
 
 pytestmark = pytest.mark.slow
 
 MIB = 1 << 20
 SETTINGS = Settings(mvcc=Mvcc(retention_seconds=2))
 UNEQUAL = SmallVolume(64 * MIB, SETTINGS, first_node_bytes=8 * MIB)
+ROOMY = SmallVolume(32 * MIB)
 KEYS = 160
 """They take 10 MiB."""
 
@@ -113,28 +118,116 @@ def test_full_node_keeps_data_that_may_be_needed(doubt):
     play(story)
 
 
+@pytest.mark.extended
+def test_full_node_keeps_its_data_while_its_peers_differ():
+    """The real scan finds that while the node hears nothing. Its copy is the only one that can decide."""
+
+    async def story(stage, world):
+        await overfill(stage)
+        world.losses.plant(world.engine(1), row_of(stage.stored[0]))
+        await world.until(lambda: stage.leader.scan.differences().disputes, within_s=60, what="a dispute")
+        await delete_until(stage, 1)
+        await world.until(lambda: stage.leader.executor.files().bytes < MIB, within_s=60, what="a small store")
+        await keeps_its_data(world)
+
+    play(story, scan_interval_s=4.0)
+
+
+async def refuse():
+    msg = "no room for a second store"
+    raise OutOfSpaceError(msg)
+
+
+async def cut_logs(*processes):
+    for process in processes:
+        process.consensus.applier.flush_now()
+        await asyncio.sleep(1)
+        process.consensus.compact_log()
+
+
+async def start_without_room(world):
+    node = world.start(0)
+    node.staging.begin = refuse
+    await world.until(lambda: node.consensus.snapshots.lacks_space, within_s=30, what="a snapshot to fail")
+    return node
+
+
+async def miss_a_write(world):
+    world.crash(0)
+    await write(world, encode_set(b"", b"missed", b"1"))
+
+
 def test_node_that_has_caught_up_without_the_snapshot_keeps_its_data():
     """The snapshot has met a full disk, but the next leader still has the entries."""
 
-    async def refuse():
-        msg = "no room for a second store"
-        raise OutOfSpaceError(msg)
-
     async def story(stage, world):
-        world.crash(0)
-        await write(world, encode_set(b"", b"missed", b"1"))
+        await miss_a_write(world)
         leader = stage.leader
-        leader.consensus.applier.flush_now()
-        await asyncio.sleep(1)
-        leader.consensus.compact_log()
-        node = world.start(0)
-        node.staging.begin = refuse
-        await world.until(lambda: node.consensus.snapshots.lacks_space, within_s=30, what="a snapshot to fail")
+        await cut_logs(leader)
+        await start_without_room(world)
         await leader.cluster.membership.handover.hand_over(3 - leader.node_id, why="manual")
         await stage.judge_keys()
         await keeps_its_data(world)
 
-    play(story, SmallVolume(32 * MIB))
+    play(story, ROOMY)
+
+
+@pytest.mark.parametrize("has_grown", [True, False])
+def test_node_discards_only_if_its_snapshots_go_on_failing(has_grown):
+    """After the volume has grown, the next snapshot takes longer than the node watches its shortage."""
+
+    async def story(stage, world):
+        await miss_a_write(world)
+        await cut_logs(*world.alive)
+        node = await start_without_room(world)
+
+        async def begin_slowly():
+            await asyncio.sleep(2 * WATCH_S)
+            return await type(node.staging).begin(node.staging)
+
+        if has_grown:
+            node.staging.begin = begin_slowly
+        await asyncio.sleep(5 * WATCH_S)
+        assert (node.has_discarded, node.consensus.snapshots.installed_total) == (not has_grown, has_grown)
+
+    play(story, ROOMY)
+
+
+async def add_voter(world):
+    node_id = world.add_node()
+    assert (await made(world, 1, Action.ADD, node_id)).ok
+    await votes(world, node_id)
+    return node_id
+
+
+def test_node_that_has_missed_a_new_voter_keeps_the_vote_that_the_quorum_needs():
+    """It knows of three voters. There are four, and the new one is down."""
+
+    async def story(stage, world):
+        await miss_a_write(world)
+        added = await add_voter(world)
+        await cut_logs(*world.alive)
+        await start_without_room(world)
+        world.crash(added)
+        await keeps_its_data(world)
+
+    play(story, ROOMY)
+
+
+def test_first_node_keeps_its_data_if_a_minority_could_form_a_second_cluster():
+    """Two of five voters may discard at once, and this node lists only those two."""
+
+    async def story(stage, world):
+        for _ in range(2):
+            await add_voter(world)
+        await stage.judge_keys()
+        await miss_a_write(world)
+        await cut_logs(*world.alive)
+        listed = (await start_without_room(world)).cluster.birth.listed
+        listed.members = Configuration.of(listed.members.members[:2])
+        await keeps_its_data(world)
+
+    play(story, ROOMY)
 
 
 def test_volume_below_the_default_reserve_takes_a_rebuild():
@@ -148,4 +241,4 @@ def test_volume_below_the_default_reserve_takes_a_rebuild():
         assert (rebuilder.phase, rebuilder.report().reason) == (Phase.DONE, "")
         await stage.judge_keys()
 
-    play(story, SmallVolume(32 * MIB))
+    play(story, ROOMY)

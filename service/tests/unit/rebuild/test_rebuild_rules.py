@@ -49,6 +49,8 @@ HOLDER = Report(is_ready=True, applied_index=7, store_bytes=9)
         ({"is_ready": False}, "no healthy majority"),
         ({"is_damaged": True}, "no healthy majority"),
         ({"applied_index": 6}, "no healthy majority"),
+        ({"quorum": 3}, "no healthy majority"),
+        ({"knows_dispute": True}, "only right copy"),
         ({"store_bytes": 10}, "stores are larger"),
     ],
 )
@@ -61,7 +63,7 @@ def test_full_node_discards_only_beside_a_quorum_that_holds_its_whole_log(change
 def test_report_of_the_previous_release_vouches_for_no_write():
     """0.12.0 tells no applied index."""
     told = json.loads(HOLDER.encode())
-    del told["applied_index"]
+    del told["applied_index"], told["quorum"], told["knows_dispute"]
     assert Report.decode(json.dumps(told).encode()) == replace(HOLDER, applied_index=0)
 
 
