@@ -202,7 +202,7 @@ async def test_slow_greeting_after_a_handshake_causes_no_dials_to_the_members(no
     """The handshake has shown that a node is there."""
     service = Service(nodes)
     status = nodes[2].scripts["getStatus"]
-    nodes[2].on("getStatus", lambda _: asyncio.sleep(0.7, status))
+    nodes[2].on("getStatus", lambda request: status if request.program else asyncio.sleep(0.7, status))
     async with KvorumClient(["service:1"], connector=service.connect) as client:
         await client.set(b"k", b"v")
         await service.fail_over(nodes[2], handshake_s=0.2)

@@ -176,11 +176,14 @@ class Connection(asyncio.Protocol):
     def greet(self) -> asyncio.Future[Any]:
         """Ask for the node's status, without showing the token: it may be anybody."""
         fields: dict[str, object] = {"backs_off": True, "hears_refusal": True, "gives_way": self.gives_way or None}
-        if self.extra_info("socket") is not None:  # else the node runs in this process
-            fields |= own_name()
         greeting = self._call_own(_STATUS, fields)
         greeting.add_done_callback(self._end_if_turned_away)
         return greeting
+
+    def tell_name(self) -> None:
+        """Call it after `greet`: at its limit of connections, a node answers no first call with unknown fields."""
+        if self.extra_info("socket") is not None:  # else the node runs in this process
+            self._call_own(_STATUS, own_name())
 
     def _end_if_turned_away(self, greeting: asyncio.Future[Any]) -> None:
         if not greeting.cancelled() and greeting.exception() is None and greeting.result().turned_away:

@@ -289,6 +289,7 @@ class Dialler:
             connection.node_id, self._address.hides_token = self._address.only_node, connection.hides_token
             connection.gives_way = self._address.gives_way
             greeting = connection.greet()
+            connection.tell_name()
             if answered or connection.refusal is not None:
                 await asyncio.wait((greeting,))
                 self._check(connection)

@@ -8,11 +8,11 @@ from pathlib import PurePath
 from typing import Final
 
 NAME_CHARACTERS_MAX: Final = 48
-"""So a greeting stays among the small messages that a busy node parses at once."""
+"""So the call stays among the small messages that a busy node parses at once."""
 
 
 def own_name() -> dict[str, object]:
-    """The fields of a greeting, such as ``manage.py`` and ``web-7d9f``."""
+    """The fields of ``getStatus``, such as ``manage.py`` and ``web-7d9f``."""
     names = {"program": _program(), "host": socket.gethostname()}
     return {field: name[:NAME_CHARACTERS_MAX].encode(errors="replace").decode() for field, name in names.items()}
 

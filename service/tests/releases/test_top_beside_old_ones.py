@@ -1,15 +1,18 @@
 """``kvorum top`` in the middle of an upgrade."""
 
 import asyncio
+import contextlib
 import json
 import subprocess
 
 import pytest
 
 import kvorum
+from kvorum_client import KvorumClient
 from tests.releases.released import PREVIOUS
 from tests.support.harness import kvorum as command
 from tests.support.waiting import eventually
+from tests.support.wire import set_key
 
 pytestmark = pytest.mark.process
 
@@ -62,3 +65,19 @@ async def test_old_node_is_named_and_old_client_is_shown_by_its_address(make_clu
         "127.0.0.1",
     )
     assert ["before 0.13.0" in (node["problem"] or "") for node in seen["nodes"]] == [False, False, True]
+
+
+@pytest.mark.extended
+async def test_old_node_at_its_connection_limit_tells_a_client_that_names_itself(make_cluster):
+    """That node answers only a first call without unknown fields."""
+    cluster = make_cluster(nodes=1, settings="[limits]\nmax_connections = 8\n")
+    cluster.nodes[0].program = PREVIOUS.program
+    node = await cluster.serve()
+    async with contextlib.AsyncExitStack() as stack:
+        for _ in range(8):
+            client = await stack.enter_async_context(await node.connect())
+            assert (await client.call(set_key(b"key", b"value"))).ok
+        async with KvorumClient([node.endpoint]) as late:
+            (answer,) = (await late.status_all()).values()
+
+    assert "limit of 8 connections" in str(answer)
