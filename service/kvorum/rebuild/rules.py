@@ -86,7 +86,7 @@ def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, ro
     if any(each.knows_dispute for each in voters):
         return MAY_BE_RIGHT
     quorum = max([quorum, *(each.quorum for each in voters)])
-    holders = [each for each in voters if each.is_ready and not each.is_damaged and each.applied_index >= last_index]
+    holders = [each for each in voters if _holds(each, last_index)]
     if len(holders) < quorum:
         return "no healthy majority has confirmed that it holds all of this node's writes; start the other nodes"
     if max(each.store_bytes for each in holders) > room_bytes:
@@ -95,3 +95,7 @@ def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, ro
             "Delete keys, or enlarge the volume"
         )
     return None
+
+
+def _holds(voter: Report, last_index: Index) -> bool:
+    return voter.is_ready and not voter.is_damaged and voter.applied_index >= last_index
