@@ -122,7 +122,7 @@ def test_url_that_opens_later_keeps_its_meaning(how, tmp_path, monkeypatch):
         database.close()
     expected = ["first", "second"] if how == "argument" else ["first"]
     assert sorted(found.parent.name for found in tmp_path.glob("*/data")) == expected
-    assert parse(made[0]._url).directory == str(tmp_path / "first" / "data")
+    assert parse(made[0].url).directory == str(tmp_path / "first" / "data")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])

@@ -459,7 +459,7 @@ def test_command_that_lasts_is_not_the_owner(words, tmp_path):
         assert db.get("k") == 1
 
 
-@pytest.mark.parametrize("url", ["file:data?own=no", "file:data?own=false&exclusive=true", "kvorum://a?own=false"])
+@pytest.mark.parametrize("url", ["file:data?own=never", "file:data?own=false&exclusive=true", "kvorum://a?own=false"])
 def test_own_is_true_or_false_and_for_shared_directories(url):
     """Any other use is a mistake."""
     with pytest.raises(ValueError, match="own"):

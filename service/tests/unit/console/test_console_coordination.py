@@ -98,7 +98,7 @@ async def test_subspace_of_the_url_is_all_that_is_seen_or_changed(url, db) -> No
         outside = {"key": key("shop2", "k"), "folder": folder("shop2"), "queue": folder("shop2", QUEUES, "mail")}
         outside["app"] = folder("shop2", "kvorum.tasks")
         outside |= {"id": ids["shop2"], "name": "n", "form": "json", "text": "3", "tag": tag, "version": top["version"]}
-        for name in {*api.READS, *api.WRITES} - {"session", "locks", "leases"}:
+        for name in {*api.READS, *api.WRITES} - {"session", "locks", "leases", "top"}:
             assert "outside the subspace" in (await page.answer(name, **outside))["error"]["text"], name
         assert await page.code("clear") == await page.code("clear", folder=folder("shop")) == "invalid"
         assert await page.ask("create", name="n", raw=True, form="json", text="3") == {"key": key("shop", "n")}

@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from kvorum_client import Observer
-from kvorum_client.tasks._stored import joins
+from kvorum_client._jobs import job_clock
 from kvorum_client.tasks.eager import EagerWorker
 from tests.unit.database import simulation
 from tests.unit.tasks import programs
@@ -97,7 +97,7 @@ async def test_last_predecessors_end_at_one_moment(site):
     workers = [await Program(site, name).work(queues=[name]) for name in "abc"]
     program = workers[0]
     for task in (program.plain, program.nap):
-        at = joins.jobs.wall() + 2
+        at = job_clock.wall() + 2
         jobs = [await task.using(queue=name, at=at).aenqueue(name) for name in "abc"]
         last = await program.gather.using(queue="a", after=jobs).aenqueue()
         async with program.commits() as commits:
