@@ -53,6 +53,11 @@ class ScriptedNode:
 
     async def stop(self) -> None:
         if self._server is not None:
+            # asyncio leaks a connection that it has accepted, but not yet set up, when its server closes.
+            for listener in self._server.sockets:
+                asyncio.get_running_loop().remove_reader(listener.fileno())
+            for _ in range(4):
+                await asyncio.sleep(0)
             self._server.close()
             for task in self._serving:
                 task.cancel()

@@ -55,7 +55,7 @@ BUGS: Final = (
         0,
         "Below the cluster version of fences the client excludes nothing.",
         (Edit(f"{_FENCE}:Fence._exclude", (("await self._use_up_each(identities, deadline)", "pass"),)),),
-        kinds=_KINDS,
+        tests=("process/test_late_writes.py::test_flood_of_cancelled_writes_takes_one_fence",),
     ),
     Bug(
         "fence ignored by the state machine",
