@@ -1,13 +1,14 @@
 """
 The public Thrift contract of kvorum: the IDL, its `methods` and `values`; all that client and service share.
 
-Structs and the service are attributes of this package (``kvorum_idl.GetRequest``, ``kvorum_idl.TransactionalKV``), read
-from ``kvstore.thrift`` at first use.
+Structs and the service are attributes of this package (``kvorum_idl.GetRequest``, ``kvorum_idl.TransactionalKV``). They
+are imported at first use from `kvstore_thrift`, which is generated from ``kvstore.thrift``.
 """
 
 from __future__ import annotations
 
 from functools import lru_cache
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,10 +21,8 @@ IDL_PATH = Path(__file__).with_name("kvstore.thrift")
 
 @lru_cache(maxsize=1)
 def load() -> ModuleType:
-    """Parse the IDL once and return the module that holds every struct and ``TransactionalKV``."""
-    import thriftpy2  # noqa: PLC0415 - it brings half of the standard library, and whoever loads nothing needs it not
-
-    return thriftpy2.load(str(IDL_PATH), module_name="kvorum_idl.kvstore_thrift")
+    """The module that holds every struct and ``TransactionalKV``; its thriftpy2 brings half of the standard library."""
+    return import_module("kvorum_idl.kvstore_thrift")
 
 
 def __getattr__(name: str) -> object:
