@@ -127,7 +127,6 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
 async def _serve(node: Node, stop: asyncio.Event, pages: Callable[[Node], Pages] | None) -> None:
     """Run a node until it is told to stop, or has discarded its data."""
     await node.start(pages=None if pages is None else pages(node))
-    gc.unfreeze()  # the node before this one
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLD)
@@ -138,6 +137,8 @@ async def _serve(node: Node, stop: asyncio.Event, pages: Callable[[Node], Pages]
         end.cancel()
     log.info("stopping", node_id=node.settings.node_id)
     await node.stop()
+    if not stop.is_set():
+        gc.unfreeze()  # the next node collects this one
 
 
 def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node], Pages] | None = None) -> int:

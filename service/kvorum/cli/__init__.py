@@ -8,11 +8,13 @@ import sys
 import warnings
 from typing import NoReturn
 
+from kvorum.cli import _collector
 from kvorum.core.exit_codes import ExitCode
 
 
 def main() -> None:
     """Run the command line; ends the process with its exit code."""
+    _collector.pause()
     _prepare_signals()
     _prepare_output()
     try:
@@ -62,6 +64,7 @@ def _go_on_without(problem: ModuleNotFoundError) -> NoReturn:
     if problem.name == "typer" and sys.argv[1:2] == ["worker"]:
         from kvorum_client.tasks import worker
 
+        _collector.resume()
         raise SystemExit(worker.main(sys.argv[2:])) from None
     _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install '.[server]'")
 

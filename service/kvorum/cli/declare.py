@@ -10,6 +10,7 @@ from typing import Annotated, Any, NamedTuple
 import typer
 from typer.core import TyperCommand, TyperGroup
 
+from kvorum.cli import _collector
 from kvorum.cli._typed_words import refuse_empty_values, refuse_hidden_help
 from kvorum.cli.output import run_async
 
@@ -94,6 +95,7 @@ def command(
     def declare(function: Callable[..., Any]) -> Command:
         def run(context: typer.Context, **given: Any) -> None:
             first = [shared.make(context, **{o.name: given.pop(o.name) for o in shared.options})] if shared else []
+            _collector.resume()
             result = function(*first, **given)
             if inspect.iscoroutine(result):
                 run_async(result)

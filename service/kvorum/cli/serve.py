@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from kvorum.cli import _collector
 from kvorum.cli.declare import command
 from kvorum.cli.output import fail
 from kvorum.config.exposure import check_exposure
@@ -75,9 +76,11 @@ def serve(
     Without a configuration file, the node runs alone on localhost:9090 and keeps its data below the current directory.
     The port for peers is the client port minus 2000.
     """
+    _collector.pause()
     from kvorum.app.run import run
     from kvorum.console import on_node
 
+    _collector.resume()
     flags = Flags(
         port=port,
         node_id=node_id,
