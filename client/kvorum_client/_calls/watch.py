@@ -214,7 +214,8 @@ class WatchCalls:
         """When the first read since the latest reply began to wait. A read with a timeout counts beyond its end."""
         self._start = caller.start_watch(from_version)
         self.closed = False
-        self._wait_s = WAIT_S
+        self.wait_s = WAIT_S
+        """How long a call waits for a change. Without changes, the position moves this often."""
         self._at_leader = False
         """Whether it waits at the leader, which hears of a commit first, and cannot lag unnoticed."""
 
@@ -252,7 +253,7 @@ class WatchCalls:
             self.hang_up()
         self._ranges, self.position, self._at_leader = [*ranges], from_version, True
         while True:  # a long wait takes several calls, so that a dead connection is noticed
-            self._wait_s = min(wait_s, WAIT_S)
+            self.wait_s = min(wait_s, WAIT_S)
             try:
                 events = await self.read()
             except HistoryGoneError:
@@ -265,7 +266,7 @@ class WatchCalls:
 
     def _covers(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> bool:
         """Whether the call under way can stand for this one."""
-        return ranges == self._ranges and (self.position or 0) <= from_version and self._wait_s <= wait_s
+        return ranges == self._ranges and (self.position or 0) <= from_version and self.wait_s <= wait_s
 
     async def read(self) -> list[Any]:
         """The events of one reply, which are complete up to `position`."""
@@ -300,7 +301,7 @@ class WatchCalls:
         if connection is None or connection.retired:
             return
         self.history = self.history or self._caller.nodes.history
-        fields = watch_request(self._ranges, self.position, 0 if at_once else self._wait_s, history=self.history)
+        fields = watch_request(self._ranges, self.position, 0 if at_once else self.wait_s, history=self.history)
         self.reply = connection.watch(fields, WAIT_S + SLACK_S)
         self._logins = connection.logins
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.

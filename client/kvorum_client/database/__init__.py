@@ -21,6 +21,7 @@ from kvorum_client.database.values.codecs import Codec
 from kvorum_client.database.watches.blocking_changes import Changes
 from kvorum_client.database.watches.blocking_mirror import Mirror
 from kvorum_client.database.watches.changes import AsyncChanges, Change
+from kvorum_client.database.watches.commits import AsyncCommits, Commit, Commits
 from kvorum_client.database.watches.mirror import AsyncMirror
 from kvorum_client.database.watches.mirror_snapshot import MirrorSnapshot
 from kvorum_client.errors import (
@@ -56,6 +57,7 @@ from kvorum_client.tuples import Versionstamp
 
 __all__ = [
     "AsyncChanges",
+    "AsyncCommits",
     "AsyncDatabase",
     "AsyncLease",
     "AsyncLock",
@@ -67,6 +69,8 @@ __all__ = [
     "Changes",
     "ClientClosedError",
     "Codec",
+    "Commit",
+    "Commits",
     "ConflictError",
     "CounterOverflowError",
     "Database",

@@ -1,1 +1,1 @@
-"""Watches and mirrors, with and without asyncio."""
+"""Watches, feeds of commits and mirrors, with and without asyncio."""

@@ -40,6 +40,19 @@ class Change(NamedTuple):
     """True if a range was deleted: some or all of the keys that begin with ``key``. Read those keys again."""
 
 
+def watched_range(space: Subspace, start: Key, prefix: Key) -> tuple[bytes, bytes]:
+    """Unlike the range of `items`, it holds the key ``start`` too, which stands directly before those below it."""
+    begin, end = space.range(start, prefix=prefix)
+    return space.pack(start) if start != () and prefix is None else begin, end
+
+
+def change_of(event: Any, space: Subspace, codec: Codec) -> Change:
+    """Decode an event that sets or deletes one key."""
+    key = space.unpack(event.key)
+    value = None if event.value is None else decode_value(codec, key, event.value)
+    return Change(key, value, expired=bool(event.expired))
+
+
 class _Present:
     """The pairs of a range at one version, page by page."""
 
@@ -148,9 +161,7 @@ class AsyncChanges:
         self._space = space
         self._codec = codec
         self._start = start
-        begin, end = space.range(start, prefix=prefix)
-        if start != () and prefix is None:
-            begin = space.pack(start)  # stands directly before those below it
+        begin, end = watched_range(space, start, prefix)
         self._source: _WatchedPresent | Watch
         if initial:
             self._source = _WatchedPresent(client, begin, end)
@@ -278,9 +289,7 @@ class AsyncChanges:
     def _change(self, event: Any) -> Change:
         if event.type == "clear":
             return Change(self._cleared(event), None, cleared=True)
-        key = self._space.unpack(event.key)
-        value = None if event.value is None else decode_value(self._codec, key, event.value)
-        return Change(key, value, expired=bool(event.expired))
+        return change_of(event, self._space, self._codec)
 
     def _cleared(self, event: Any) -> Key:
         """The longest key that every deleted one begins with, as far as the bounds tell; at least what is watched."""

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from kvorum_client.database.values.given import timeout_of
+from kvorum_client.database.watches.changes import watched_range
 from kvorum_client.database.watches.mirror_feed import Feed, Source
 from kvorum_client.database.watches.mirror_snapshot import MISSING, MirrorSnapshot
 from kvorum_client.errors import UnavailableError
@@ -34,9 +35,7 @@ class BaseMirror(Mapping[Any, Any]):
         if type(max_bytes) is not int or max_bytes <= 0:
             msg = f"max_bytes must be a positive integer, not {max_bytes!r}"
             raise ValueError(msg)
-        begin, end = db.space.range(start, prefix=prefix)
-        if start != () and prefix is None:
-            begin = db.space.pack(start)
+        begin, end = watched_range(db.space, start, prefix)
         self._wait_s, self._checked_at = timeout_of(wait), -math.inf
         self._feed = Feed(db, WatchRange(begin, end), max_bytes)
         weakref.finalize(self, self._feed.close).atexit = False

@@ -1,0 +1,157 @@
+"""The feed of whole commits, with and without asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from typing import TYPE_CHECKING, NamedTuple, Self
+
+from kvorum_client._connections.connection import look_at
+from kvorum_client.database.values.given import timeout_of
+from kvorum_client.database.watches.changes import Change, change_of, watched_range
+from kvorum_client.database.watches.commit_position import position_text, read_position
+from kvorum_client.database.watches.commit_reader import CommitReader
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from kvorum_client.database.opening.loop_thread import LoopThread
+    from kvorum_client.database.values.given import Seconds
+    from kvorum_client.database.watches.mirror_feed import Source
+    from kvorum_client.subspace import Key
+
+
+class Commit(NamedTuple):
+    """One step of a feed: a whole commit, or a page of a load. Apply it and save its position in one transaction."""
+
+    changes: list[Change]
+    """Apply them in order. Each sets or deletes one key. The list is empty if only the position has moved."""
+    position: str
+    """Pass it as ``after`` to go on behind this step, in any process."""
+    starts_over: bool
+    """True if the copy must be emptied before the changes are applied."""
+    loading: bool
+    """True if the copy still lacks keys after this step. Otherwise it then equals the store at one version."""
+
+
+class AsyncCommits:
+    """A feed: an async iterator of `Commit`. `AsyncDatabase.commits` returns one."""
+
+    _reading: asyncio.Task[None] | None = None
+    """It outlasts a timeout, and does not refer to the feed, which a program may drop."""
+
+    def __init__(self, db: Source, start: Key, prefix: Key, after: str | None) -> None:
+        self._db = db
+        self._range = watched_range(db.space, start, prefix)
+        position = None if after is None else read_position(after, *self._range)
+        self._reader = CommitReader(db.client, *self._range, position)
+        self._closed = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the feed. This ends the iteration, also one that is waiting."""
+        self._closed = True
+        if self._reading is not None and not self._reading.get_loop().is_closed():
+            self._reading.cancel()
+        self._reader.hang_up()
+
+    def __del__(self) -> None:
+        """End the read of a feed that was left."""
+        if self._reading is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._reading.get_loop().call_soon_threadsafe(self._reading.cancel)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Commit:
+        """Wait for the next commit."""
+        return await self.next()
+
+    async def next(self, timeout: Seconds | None = None) -> Commit:  # noqa: ASYNC109 - the twin of `Commits.next`
+        """Wait for the next commit. The rules of `Commits.next` apply, but a closed feed raises StopAsyncIteration."""
+        if not await self._wait(timeout_of(timeout)):
+            raise StopAsyncIteration
+        return self._take()
+
+    async def _wait(self, wait_s: float | None) -> bool:
+        """Wait until the reader has a step; False if the feed is closed."""
+        loop = asyncio.get_running_loop()
+        end = None if wait_s is None else loop.time() + wait_s
+        while not self._closed and not self._reader.steps:
+            reading = self._reading
+            if reading is None or reading.get_loop().is_closed():
+                reading = self._reading = asyncio.create_task(self._reader.read())
+                reading.add_done_callback(look_at)
+            if not reading.done():
+                await asyncio.wait((reading,), timeout=None if end is None else end - loop.time())
+            if not reading.done():
+                msg = "no commit has arrived in time; the feed is still open"
+                raise TimeoutError(msg)
+            if reading is self._reading:
+                self._reading = None
+            if not reading.cancelled():
+                reading.result()
+        return not self._closed
+
+    def _take(self) -> Commit:
+        """Safety: a step stays until it is decoded, because the copy would be wrong without it."""
+        events, position, starts_over = self._reader.steps[0]
+        changes = [change_of(event, self._db.space, self._db.codec) for event in events]
+        commit = Commit(changes, position_text(position, *self._range), starts_over, bool(position.unloaded))
+        self._reader.steps.popleft()
+        return commit
+
+
+class Commits:
+    """A feed: a blocking iterator of `Commit`, for one thread at a time. `Database.commits` returns one."""
+
+    def __init__(self, commits: AsyncCommits, thread: LoopThread) -> None:
+        self._commits = commits
+        self._thread = thread
+        self._closed = False
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Close the feed. This ends the iteration, also one that is waiting in another thread."""
+        self._thread.loop.call_soon_threadsafe(self._commits.close)
+        self._closed = True
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Commit:
+        """Wait for the next commit."""
+        return self.next()
+
+    def next(self, timeout: Seconds | None = None) -> Commit:
+        """
+        Wait for the next commit, for at most ``timeout`` seconds. None waits without a limit, also in an outage.
+
+        Raises:
+            TimeoutError: No commit came in time. The feed stays usable, and loses nothing.
+            StopIteration: The feed is closed.
+            ValueError: A key or a value of the commit can't be decoded. The feed does not pass that commit.
+            PermissionDeniedError: The right to read the keys is missing.
+            ClientClosedError: The database is closed.
+        """
+        commits, wait_s = self._commits, timeout_of(timeout)
+        needs_loop = not commits._reader.steps or self._closed or self._thread.process != os.getpid()  # noqa: SLF001 - one class in two faces
+        if needs_loop and not self._thread.call(commits._wait(wait_s)):  # noqa: SLF001
+            raise StopIteration
+        return commits._take()  # noqa: SLF001
