@@ -77,7 +77,7 @@ STOP_GRACE_S = 5.0
 
 
 ALONE_WAIT_S = 2.0
-ALONE_POLL_S = 0.005
+ALONE_POLL_S = 0.001
 """A standalone node waits this long for its own election before it opens the client port, and looks this often."""
 
 LAST_SWEEP_S: Final = 0.25
@@ -407,8 +407,11 @@ class Node:
                 end, applied = self._loop.time() + ALONE_WAIT_S, self.executor.applied_index
 
     def _is_current(self) -> bool:
-        """Raises the cluster version first: a short program would end before the periodic check."""
-        if not self.consensus.standing.may_serve or self.cluster.membership.versions.rise():
+        """Hurries the election and the rise of the cluster version: a short program must not wait for their timers."""
+        standing = self.consensus.standing
+        if standing.machine is not None and not standing.is_leader:
+            self.consensus.ticker.hurry(0.0)
+        if not standing.may_serve or self.cluster.membership.versions.rise():
             return False
         return self.consensus.timekeeper.is_current(monotonic())
 

@@ -90,7 +90,8 @@ class Elections:
             return
         rank = sum(voter < state.node_id for voter in state.voters)
         delay_s = FIRST_STAND_S + rank * FIRST_STAND_STAGGER_S + state.drawn * FIRST_STAND_JITTER_S
-        state.election_deadline = min(delay_s, state.election_deadline)
+        is_alone = state.voters == {state.node_id}  # nobody can contest it
+        state.election_deadline = 0.0 if is_alone else min(delay_s, state.election_deadline)
 
     def peer_gone(self, peer: NodeId, exchange_s: float) -> None:
         """If that peer is the leader: protect it no longer, and stand after the voters with lower node ids."""

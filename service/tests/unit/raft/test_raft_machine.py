@@ -64,6 +64,15 @@ def test_first_timers_of_a_birth_are_early_and_staggered() -> None:
         assert 0.03 + rank * 0.15 <= stood_at <= 0.03 + rank * 0.15 + 0.04
 
 
+def test_sole_voter_leads_at_its_first_tick() -> None:
+    """Nobody can contest it, so it has no reason to wait."""
+    world = World(1)
+
+    world.tick(0, 0.001)
+
+    assert world.nodes[0].core.role == Role.LEADER
+
+
 def test_pause_of_a_follower_does_not_elect() -> None:
     """However long the process stood still, one tick advances its clock by one heartbeat interval (bug 78)."""
     world = elected()
