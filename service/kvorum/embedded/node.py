@@ -29,7 +29,7 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
+from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
@@ -54,6 +54,9 @@ NODE: Final = "node_0"
 MEMORY: Final = Path("/dev/shm")  # noqa: S108 - a file system in memory, where it exists
 MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
 """With less room there, a database that ends with its process is kept among the temporary files."""
+
+TEMPORARY_SEGMENT_BYTES: Final = 1024 * 1024
+"""In memory, each page of a new file of the log costs time, and most such databases live for one test."""
 
 STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
@@ -85,9 +88,10 @@ _OF_STORE: Final = tuple(
 def _from_environment() -> tuple[Cluster, Expiry, Mvcc]:
     """What the environment may set here; its other variables may be meant for a server."""
     heeded = ("KVORUM_EXPIRY__", "KVORUM_MVCC__ERASE_AFTER_SECONDS", "KVORUM_CLUSTER__VERSION_MAX")
-    variables = {name: text for name, text in os.environ.items() if name.startswith(heeded)}
+    ours = [name for name in os.environ if name.startswith("KVORUM_")]
+    variables = {name: os.environ[name] for name in ours if name.startswith(heeded)}
     warnings: list[str] = []
-    if ignored := sorted(name for name in os.environ if name.startswith(_OF_STORE) and name not in variables):
+    if ignored := sorted(name for name in ours if name.startswith(_OF_STORE) and name not in variables):
         warnings.append(f"file: and memory: databases ignore {', '.join(ignored)}")
     sections = build_sections(read_environment(variables), warnings)
     for warning in warnings:
@@ -214,6 +218,7 @@ class EmbeddedNode:
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,
+            wal=Wal(segment_bytes=TEMPORARY_SEGMENT_BYTES) if self._temporary else Wal(),
             data_directory=self.directory / NODE,
         )
         # The limit on open files is the program's, and all clients are trusted.

@@ -7,7 +7,13 @@ A custom collector (`observe.metrics`) turns these into Prometheus histograms wh
 
 from __future__ import annotations
 
+from functools import cache
 from math import floor
+
+
+@cache
+def _bounds(first_s: float, buckets: int) -> tuple[float, ...]:
+    return tuple(first_s * 2**i for i in range(buckets))
 
 
 class LatencyHistogram:
@@ -17,7 +23,7 @@ class LatencyHistogram:
 
     def __init__(self, first_s: float, buckets: int) -> None:
         self._scale = 1.0 / first_s
-        self.bounds = tuple(first_s * 2**i for i in range(buckets))
+        self.bounds = _bounds(first_s, buckets)
         self.counts = [0] * (buckets + 1)
         self.sum_s = 0.0
 

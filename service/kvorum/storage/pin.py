@@ -76,28 +76,32 @@ class Pin:
             self._thread = Path("/proc/thread-self").readlink().name
         self._process = os.getpid()
         self._changing = threading.RLock()
-        self._opened: dict[Path, _Opened] = {}
+        self._opened: dict[tuple[str, ...], _Opened] = {}
+        """By the parts of their paths, which `route` can cut without making a new path."""
         self._retired: deque[_Opened] = deque()
         self._lost: Path | None = None
         self._open(path, path)
 
     def _open(self, path: Path, way: Path) -> None:
-        opened = self._opened[path] = _Opened(path, way, self._thread)
+        opened = self._opened[path.parts] = _Opened(path, way, self._thread)
         _routes[str(opened.route)] = self, path
 
     def route(self, path: Path) -> Path:
         """The way to a file of this directory, wherever the directory is by now. After `close` it leads nowhere."""
-        top = self.path.joinpath(*path.relative_to(self.path).parts[:1])
-        opened = self._opened.get(top) or self._opened.get(self.path)
+        names, own = path.parts, self.path.parts
+        if names[: len(own)] != own:
+            msg = f"{path} is not in {self.path}"
+            raise ValueError(msg)
+        opened = self._opened.get(names[: len(own) + 1]) or self._opened.get(own)
         if opened is None:
             return Path(os.devnull, path.name)
-        names_below = path.parts[len(opened.path.parts) :]
-        return opened.route.joinpath(*names_below)
+        names_below = names[len(opened.path.parts) :]
+        return opened.route.joinpath(*names_below) if names_below else opened.route
 
     def add(self, path: Path) -> Path:
         """Pin a subdirectory too, which is made if it is missing and is closed to others; returns its route."""
         with self._changing:
-            if path not in self._opened:
+            if path.parts not in self._opened:
                 self.route(path).mkdir(PART_MODE, exist_ok=True)
                 close_to_others(self.route(path))
                 self._open(path, self.route(path))
@@ -105,14 +109,14 @@ class Pin:
 
     def is_shared(self, path: Path) -> bool:
         """Whether another pin of this process has a pinned subdirectory open too."""
-        identity = self._opened[path].identity
-        others = [pin._opened.get(its) for pin, its in list(_routes.values()) if pin is not self]  # noqa: SLF001
+        identity = self._opened[path.parts].identity
+        others = [pin._opened.get(its.parts) for pin, its in list(_routes.values()) if pin is not self]  # noqa: SLF001
         return any(os.path.samestat(other.identity, identity) for other in others if other is not None)
 
     def release(self, path: Path) -> Path:
         """Let go of a subdirectory that is about to be deleted or renamed; returns the way to it."""
         with self._changing:
-            if (opened := self._opened.pop(path, None)) is not None:
+            if (opened := self._opened.pop(path.parts, None)) is not None:
                 opened.cut_off()
                 self._retired.append(opened)
             if len(self._retired) > RETIRED_MAX:

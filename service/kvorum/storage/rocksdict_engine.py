@@ -71,6 +71,9 @@ if TYPE_CHECKING:
 CACHE_STEP_BYTES: Final = 4 * MEBIBYTE
 """Freeing so many bytes of blocks takes about half a millisecond."""
 
+OPENING_THREADS_MAX: Final = 16
+"""So many threads open the tables of a store; RocksDB's default."""
+
 
 def _options(tuning: EngineTuning, cache: Cache) -> Options:
     options = Options(raw_mode=True)
@@ -112,6 +115,8 @@ def _options(tuning: EngineTuning, cache: Cache) -> Options:
 
 
 def _open(path: Path, options: Options, *, read_only: bool) -> Rdict:
+    # RocksDB starts each of these threads, even if there is no table for it to open.
+    options.set_max_file_opening_threads(min(OPENING_THREADS_MAX, 1 + len(list(path.glob("*.sst")))))
     # Unless the column family is named, rocksdict opens it with what it can load from the directory: the sizes of the
     # last run, a cache of 8 MiB, and no filters.
     families = {"default": options}

@@ -133,6 +133,7 @@ def list_rules(method: str, limits: Mapping[str, int]) -> ListRules:
     return rules
 
 
+@cache
 def response_fields(method: str) -> frozenset[str]:
     """Names a reply of this method may carry."""
     return frozenset(spec[1] for spec in _RESPONSES[method].thrift_spec.values())
