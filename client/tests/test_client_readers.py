@@ -12,7 +12,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer
 import kvorum_idl
 from kvorum_client import tuples
 from kvorum_client._connections.wire import MessageScanner, Method
-from kvorum_client.database.values.codecs import CODECS, decode_page, decode_pair
+from kvorum_client.database.values.codecs import CODECS, decode_keys, decode_page, decode_value
 from kvorum_client.subspace import Subspace
 
 SERVICE = kvorum_idl.TransactionalKV
@@ -156,6 +156,11 @@ def test_many_pairs_are_taken_as_thriftpy2_reads_them():
                 assert taken == general("getRange", changed)
 
 
+def decode_pair(space, codec, packed, value):
+    key = space.unpack(packed)
+    return key, decode_value(codec, key, value)
+
+
 def until_error(pairs):
     found = []
     try:
@@ -184,3 +189,4 @@ def test_long_page_is_decoded_as_pair_by_pair(start):
 
         expected = until_error(decode_pair(space, codec, *pair) for pair in pairs)
         assert until_error(decode_page(space, codec, pairs, start)) == expected
+        assert until_error(decode_keys(space, keys, start)) == until_error(map(space.unpack, keys))

@@ -19,6 +19,7 @@ from kvorum_client.database.transactions.aio import AsyncTransaction, _set_all
 from kvorum_client.database.transactions.pending import must_have_begun
 from kvorum_client.database.values.codecs import (
     as_codec,
+    decode_keys,
     decode_page,
     decode_value,
     decode_values,
@@ -352,8 +353,9 @@ class AsyncDatabase:
     ) -> AsyncGenerator[Any, None]:
         """Iterate over the keys that `items` selects, without fetching values."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        async for key in self.client.scan_keys(*span, limit=limit, reverse=reverse):
-            yield self.space.unpack(key)
+        async for page in self.client.scan_key_pages(*span, limit=limit, reverse=reverse):
+            for key in decode_keys(self.space, page, start):
+                yield key
 
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """Count the keys that `items` selects, in one snapshot. A node scans them."""

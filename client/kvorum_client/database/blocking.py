@@ -17,7 +17,7 @@ from kvorum_client.database.opening.embedded import EmbeddedClient, is_thread_of
 from kvorum_client.database.opening.loop_thread import loop_thread
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
-from kvorum_client.database.values.codecs import decode_page, decode_value, encode_pairs, encode_value
+from kvorum_client.database.values.codecs import decode_keys, decode_page, decode_value, encode_pairs, encode_value
 from kvorum_client.database.values.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.values.swap import Swap
 from kvorum_client.database.watches.blocking_changes import Changes
@@ -303,7 +303,7 @@ class Database:
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
         for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
-            yield from map(db.space.unpack, page)
+            yield from decode_keys(db.space, page, start)
 
     def _steps(self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
         run = self._thread.run

@@ -8,7 +8,8 @@ from kvorum_client._transactions.scoped_view import ScopedView
 from kvorum_client.database.transactions.pending import to_await, writes_if_awaited
 from kvorum_client.database.values.codecs import (
     as_codec,
-    decode_pair,
+    decode_keys,
+    decode_page,
     decode_value,
     decode_values,
     encode_pairs,
@@ -57,7 +58,7 @@ class AsyncReadTransaction:
         """Return the (key, value) pairs that `AsyncDatabase.items` selects, in key order."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
-        return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
+        return [*decode_page(self.space, self.codec, pairs, start)]
 
 
 class AsyncTransaction(AsyncReadTransaction):
@@ -116,7 +117,7 @@ class AsyncTransaction(AsyncReadTransaction):
     ) -> list[Any]:
         """Return the keys that `items` selects, without fetching values."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        return [*map(self.space.unpack, await self.client.get_keys(*span, limit=limit, reverse=reverse))]
+        return [*decode_keys(self.space, await self.client.get_keys(*span, limit=limit, reverse=reverse), start)]
 
     @to_await
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:

@@ -250,20 +250,25 @@ def encode_pairs(space: Subspace, codec: Codec, pairs: list[tuple[Key, Any]]) ->
     return [(space.pack(key), encode_value(codec, key, value)) for key, value in pairs]
 
 
-def decode_pair(space: Subspace, codec: Codec, packed: bytes, value: bytes) -> tuple[Key, Any]:
-    """A key and its value as the program wrote them."""
-    key = space.unpack(packed)
-    return key, decode_value(codec, key, value)
-
-
 def decode_page(
     space: Subspace, codec: Codec, pairs: Iterable[tuple[bytes, bytes]], start: Key = ()
 ) -> Iterator[tuple[Key, Any]]:
-    """`decode_pair` for pairs from ``space.range(start)``; what their keys share is decoded once."""
+    """Pairs from ``space.range(start)`` as the program wrote them; what their keys share is decoded once."""
     stem = space.pack(start)
     shared, left = unpack(stem, len(space.prefix)), iter(pairs)
     batches = iter(lambda: list(islice(left, _BATCH_PAIRS)), [])
     return chain.from_iterable(_decode_batch(space, codec, batch, shared, len(stem)) for batch in batches)
+
+
+def decode_keys(space: Subspace, packed: Sequence[bytes], start: Key = ()) -> Iterable[Key]:
+    """Decode keys from ``space.range(start)``. If one is bad, the program gets the keys before the error."""
+    stem = space.pack(start)
+    if shared := unpack(stem, len(space.prefix)):
+        try:
+            return _unpack_all(packed, shared, len(stem))
+        except (ValueError, IndexError) as error:
+            pass_on(error)
+    return map(space.unpack, packed)
 
 
 def _decode_batch(
