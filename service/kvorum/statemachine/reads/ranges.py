@@ -38,6 +38,9 @@ if TYPE_CHECKING:
 SLICE_ROWS: Final = 128
 """Rows looked at between two yields: a fifth of a millisecond."""
 
+SLICE_SKIPPED_ROWS: Final = 2 * SLICE_ROWS
+"""The same for rows of which no pair is built."""
+
 PAST_ROWS: Final = 32
 """Rows that a look-up in the past counts for. Beside large values it takes milliseconds, however little it finds."""
 
@@ -81,6 +84,8 @@ class RangeResult(NamedTuple):
     pairs: list[tuple[bytes, bytes]]
     has_more: bool = False
     next_key: bytes | None = None
+    skipped: int = 0
+    """Pairs that the offset has left out."""
 
 
 def effective_end(end: bytes, offset: int) -> bytes | None:
@@ -160,9 +165,8 @@ def scan_range(
     ``version`` None is the newest state of the view. ``rows`` are its rows within `bounds`, with None after work
     that found nothing. ``clears`` are those within the bounds; none may be above the version.
     """
-    if query.keys_only:
-        rows = (found and (found[0], emptied(found[1])) for found in rows)
-    scan = _Scan(view, iter(rows), version, clears, skip=max(query.offset, 0))
+    offset = max(query.offset, 0)
+    scan = _Scan(view, iter(rows), version, clears, skip=offset, keys_only=query.keys_only)
     pairs: list[tuple[bytes, bytes]] = []
     limit = query.limit if query.limit > 0 else sys.maxsize
     size = 0
@@ -172,18 +176,18 @@ def scan_range(
         pairs += some
         size += sum(map(len, chain.from_iterable(some)))
         if len(pairs) > limit or (size > query.bytes_max and len(pairs) > 1) or has_ended:
-            yield _cut(pairs, limit, size - query.bytes_max)
+            yield _cut(pairs, limit, size - query.bytes_max, offset - scan.skip)
             return
         yield size
 
 
-def _cut(pairs: list[tuple[bytes, bytes]], limit: int, excess_bytes: int) -> RangeResult:
+def _cut(pairs: list[tuple[bytes, bytes]], limit: int, excess_bytes: int, skipped: int) -> RangeResult:
     """Leave out the pairs beyond the limits. The first pair stays, however large it is."""
     next_key = None
     while len(pairs) > limit or (excess_bytes > 0 and len(pairs) > 1):
         next_key, value = pairs.pop()
         excess_bytes -= len(next_key) + len(value)
-    return RangeResult(pairs, next_key is not None, next_key)
+    return RangeResult(pairs, next_key is not None, next_key, skipped)
 
 
 @dataclass(slots=True)
@@ -196,20 +200,24 @@ class _Scan:
     clears: Collection[Clear]
     skip: int
     """Pairs that the offset still leaves out."""
+    keys_only: bool
 
     def slice(self, wanted: int) -> tuple[list[tuple[bytes, bytes]], bool]:
         """The pairs of the next slice, at most the wanted number; and whether the rows have ended."""
-        pairs: list[tuple[bytes, bytes]] = []
         # A row begins with its flag and its version. So a row below this bound is inline, and old enough.
         bound = TOMBSTONE if self.version is None else pack_u64(min(self.version + 1, VERSION_LIMIT))
+        pairs: list[tuple[bytes, bytes]] = []
+        if self.skip:
+            return pairs, self._skip_slice(bound)
+        value = slice(ROW_HEAD_BYTES, ROW_HEAD_BYTES if self.keys_only else None)
         work_left = SLICE_ROWS
         pairs_max = min(wanted, work_left)
         for found in self.rows:
             if found is None:
                 return pairs, False
             current_key, row = found
-            if row < bound and not self.skip:
-                pairs.append((current_key[CURRENT_KEY_OFFSET:], row[ROW_HEAD_BYTES:]))
+            if row < bound:
+                pairs.append((current_key[CURRENT_KEY_OFFSET:], row[value]))
             else:
                 work_left -= self._add_other(pairs, current_key, row)
                 pairs_max = min(wanted, work_left)
@@ -217,17 +225,35 @@ class _Scan:
                 return pairs, False
         return pairs, True
 
+    def _skip_slice(self, bound: bytes) -> bool:
+        """Pass pairs that the offset leaves out, without building them. Returns whether the rows have ended."""
+        work_left = SLICE_SKIPPED_ROWS
+        for found in self.rows:
+            if found is None:
+                return False
+            if found[1] < bound:
+                self.skip -= 1
+                work_left -= 1
+            else:
+                value, work = self._value_of(*found)
+                self.skip -= value is not None
+                work_left -= work * (SLICE_SKIPPED_ROWS // SLICE_ROWS)
+            if work_left <= 0 or not self.skip:
+                return False
+        return True
+
     def _add_other(self, pairs: list[tuple[bytes, bytes]], current_key: bytes, row: bytes) -> int:
         """Add the pair of any row, if it has one. Returns the work in rows, less one for a pair that was added."""
-        if self.version is None or row_version(row) <= self.version:
-            value, work = value_now(self.view, current_key, emptied(row) if self.skip else row), 1
-        else:
-            value, work = value_before(self.view, current_key, self.version, self.clears), PAST_ROWS
+        value, work = self._value_of(current_key, row)
         if value is None:
-            return work
-        work += len(value) // BYTES_PER_ROW
-        if self.skip:
-            self.skip -= 1
             return work
         pairs.append((current_key[CURRENT_KEY_OFFSET:], value))
         return work - 1
+
+    def _value_of(self, current_key: bytes, row: bytes) -> tuple[bytes | None, int]:
+        """The value of any row, if it has one, and the work in rows. A value that nobody wants may be empty."""
+        if self.version is None or row_version(row) <= self.version:
+            value, work = value_now(self.view, current_key, emptied(row) if self.skip or self.keys_only else row), 1
+        else:
+            value, work = value_before(self.view, current_key, self.version, self.clears), PAST_ROWS
+        return value, work + len(value or b"") // BYTES_PER_ROW

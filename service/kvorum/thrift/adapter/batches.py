@@ -143,11 +143,15 @@ class KeysCall(RangeCall, method="getKeys"):
         return self.request._replace(end_key=end)
 
     def _query(self, request: Request) -> RangeQuery:
+        limit = min(request.limit, LISTED_KEYS_MAX) if request.limit > 0 else LISTED_KEYS_MAX
+        # A count skips the keys of its page. The last one is read as a pair, so the result says what follows it.
+        offset = limit - 1 if request.count_only and not request.with_sizes else 0
         return RangeQuery(
             family=checked_family(request.column_family),
             begin=request.begin_key,
             end=request.end_key,
-            limit=min(request.limit, LISTED_KEYS_MAX) if request.limit > 0 else LISTED_KEYS_MAX,
+            offset=offset,
+            limit=limit - offset,
             reverse=request.reverse,
             bytes_max=SIZED_PAGE_BYTES if request.with_sizes else SMALL_REPLY_BYTES,
             keys_only=not request.with_sizes,
@@ -158,7 +162,7 @@ class KeysCall(RangeCall, method="getKeys"):
         self.answer(
             keys=[] if self.count_only else [key for key, _ in result.pairs],
             sizes=[len(value) for _, value in result.pairs] if self.with_sizes else None,
-            count=len(result.pairs),
+            count=result.skipped + len(result.pairs),
             has_more=result.has_more,
             next_key=result.next_key,
             read_version=self.version,

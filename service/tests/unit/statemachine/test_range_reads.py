@@ -135,7 +135,7 @@ def test_has_more_ignores_tombstones_behind_the_limit(store):
     store.group(*[store.set(b"%d" % n, b"v") for n in range(4)], store.delete(b"2"), store.delete(b"3"))
 
     assert ([b"0", b"1"], False) == ([key for key, _ in store.scan(limit=2).pairs], store.scan(limit=2).has_more)
-    assert (True, b"2") == store.scan(version=4, limit=2)[1:]
+    assert (True, b"2") == store.scan(version=4, limit=2)[1:3]
 
 
 def test_scan_sees_one_state_however_long_it_takes(store):
@@ -151,7 +151,7 @@ def test_scan_sees_one_state_however_long_it_takes(store):
 
 def test_unknown_family_is_an_empty_range(store):
     """A range of a family nobody wrote answers nothing, without error."""
-    assert ([], False, None) == store.scan(family=b"nobody")
+    assert ([], False, None) == store.scan(family=b"nobody")[:3]
 
 
 def test_range_stays_inside_its_family(store):
