@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import math
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 
@@ -18,6 +20,7 @@ from kvorum.cli.progress import progress
 from kvorum.cli.subspaces import HERE, SUBSPACE_HELP, path_of, show_path
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
 from kvorum.config.text import is_unexpanded
+from kvorum.export.batches import Batch, Spool, batches_of
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client._api.inspection import Inspector
@@ -27,13 +30,9 @@ from kvorum_client.database.values.codecs import codec_named
 
 if TYPE_CHECKING:
     import io
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Coroutine, Iterator
 
     from kvorum_client.database import AsyncDatabase
-
-COMMIT_KEYS: Final = 1000
-COMMIT_BYTES: Final = 512 * 1024
-"""Small enough that the calls of programs hardly wait for one."""
 
 TTL_S_MIN: Final = 0.1
 
@@ -159,6 +158,29 @@ async def _must_have_room(db: AsyncDatabase, size: int) -> None:
                 )
 
 
+@contextlib.contextmanager
+def _meanwhile(runner: asyncio.Runner, commit: Coroutine[object, None, None]) -> Iterator[None]:
+    """
+    Run a commit during a block, and wait for it. Only an interrupt cancels it.
+
+    The loop moves to a thread, because the block may wait for a pipe.
+    """
+    loop = runner.get_loop()
+    task = loop.create_task(commit)
+    runner.run(asyncio.sleep(0))  # sends the request: beside a busy block, the thread would wait for the GIL first
+    with ThreadPoolExecutor(1) as thread:
+        try:
+            done = thread.submit(loop.run_until_complete, task)
+            try:
+                yield
+            except (Exception, SystemExit):
+                done.result()
+                raise
+            done.result()
+        finally:
+            loop.call_soon_threadsafe(task.cancel)
+
+
 class Import:
     """One import, with the counts of what it has done."""
 
@@ -182,8 +204,6 @@ class Import:
         self._keep_expired = keep_expired
         self._persist = persist
         self._written = self._expired = self._unknown = 0
-        self._families: set[str | None] = set()
-        """Of the lines that were read, also of those that have run out."""
         self._to_clear: set[str | None] = set()
         """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
@@ -196,25 +216,8 @@ class Import:
         if replace and not is_file:
             usage_error("--replace needs a file, which is checked before anything is deleted")
         try:
-            demands = _Demands()
-            size, families, origins = self._check(demands, replace=replace) if is_file else (None, set(), set())
-            if replace and not families:
-                fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
-            with opened(self._target, self._subspace) as (runner, db, _):
-                self._check_origins(origins, replace=replace)
-                if replace:
-                    self._to_clear = families
-                    runner.run(_must_have_room(db, demands.bytes))
-                runner.run(self._rehearse(db, demands))
-                with self._open() as file, progress("importing", size) as advanced:
-                    reader, done = Reader(file, self._values, self._path), 0
-                    for writes in self._commits(reader):
-                        self._check_origins(reader.subspaces, replace=replace)
-                        runner.run(self._commit(db, writes))
-                        advanced(reader.characters - done, self._written)
-                        done = reader.characters
-                if self._to_clear:
-                    runner.run(self._commit(db, []))
+            with contextlib.closing(Spool()) as spool:
+                self._check_and_write(spool if is_file else None, replace=replace)
         except LineError as problem:
             fail(f"{self._name}: {problem}; {self._cleared}{self._written:,} keys were imported")
         except SystemExit:
@@ -227,6 +230,21 @@ class Import:
         counts = {"imported": self._written, "expired": self._expired}
         self._target.print(f"imported {self._written:,} keys{ran_out}", counts)
 
+    def _check_and_write(self, spool: Spool | None, *, replace: bool) -> None:
+        """A pipe has no ``spool``."""
+        demands = _Demands()
+        size, families, origins = self._check(demands, spool, replace=replace) if spool else (None, set(), set())
+        if replace and not families:
+            fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
+        with opened(self._target, self._subspace) as (runner, db, _):
+            self._check_origins(origins, replace=replace)
+            if replace:
+                self._to_clear = families
+                runner.run(_must_have_room(db, demands.bytes))
+            runner.run(self._rehearse(db, demands))
+            checked = spool.batches() if spool else None
+            self._write(runner, db, checked or self._parsed(replace=replace), size)
+
     def _check_origins(self, origins: set[str], *, replace: bool) -> None:
         if replace or not self._may_move_up:
             _must_not_be_above(self._path, origins, replace=replace)
@@ -234,43 +252,62 @@ class Import:
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
 
-    def _check(self, demands: _Demands, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
+    def _check(self, demands: _Demands, spool: Spool, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
+        families: set[str | None] = set()
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
-            reader, done = Reader(file, self._values, self._path), 0
-            for writes in self._commits(reader):
-                demands.add(writes)
-                advanced(reader.characters - done)
-                done = reader.characters
+            reader = Reader(file, self._values, self._path)
+            for batch in batches_of(reader):
+                families.update(self._family or family for _, _, _, _, family, _, _ in batch.lines)
+                demands.add(self._writes(batch))
+                spool.add(batch)
+                advanced(batch.characters)
         if replace and reader.has_changes:
             usage_error(f"{self._name} holds changes to an earlier export, whose keys --replace would delete")
-        return reader.characters, {*self._families}, reader.subspaces
+        return reader.characters, families, reader.subspaces
 
-    def _commits(self, reader: Reader) -> Iterator[list[_Write]]:
+    def _parsed(self, *, replace: bool) -> Iterator[Batch]:
+        """The batches of a pipe, or of a file that did not fit into the spool."""
+        with self._open() as file:
+            reader = Reader(file, self._values, self._path)
+            for batch in batches_of(reader):
+                self._check_origins(reader.subspaces, replace=replace)
+                yield batch
+
+    def _write(self, runner: asyncio.Runner, db: AsyncDatabase, batches: Iterator[Batch], size: int | None) -> None:
+        """One commit at a time, so the last line of a key wins. The next batch is prepared meanwhile."""
+        self._expired = self._unknown = 0
+        commits = ((self._writes(batch), batch.characters) for batch in batches)
+        with progress("importing", size) as advanced:
+            following = next(commits, None)
+            while following is not None:
+                writes, characters = following
+                with _meanwhile(runner, self._commit(db, writes)) if writes else contextlib.nullcontext():
+                    following = next(commits, None)
+                advanced(characters, self._written)
+        if self._to_clear:
+            runner.run(self._commit(db, []))
+
+    def _writes(self, batch: Batch) -> list[_Write]:
+        """What a batch writes at this moment, with what is left of its times to live."""
         writes: list[_Write] = []
-        size = self._expired = self._unknown = 0
-        for key, value, ttl_s in reader:
-            self._families.add(family := self._family or reader.family)
+        for number, key, value, ttl_s, family, time_s, has_changes in batch.lines:
             left_s: float | None = None
             if ttl_s is None:
                 left_s = 0
-            elif self._persist or ttl_s in {math.inf, UNKNOWN}:
+            elif self._persist or ttl_s in (math.inf, UNKNOWN):
                 self._unknown += ttl_s == UNKNOWN and not self._persist
-            else:
-                passed_s = 0.0 if self._keep_expired or reader.time_s is None else max(0, time.time() - reader.time_s)
-                left_s = min(ttl_s - passed_s, TTL_S_MAX)
-                if left_s < TTL_S_MIN:
-                    self._expired += 1
-                    if not reader.has_changes:
-                        continue
-                    left_s = 0  # or the value of the earlier export would stay
-            if len(writes) == COMMIT_KEYS or (writes and size + len(key) + len(value) > COMMIT_BYTES):
-                yield writes
-                writes, size = [], 0
-            writes.append(_Write(reader.number, key, value, left_s, family))
-            size += len(key) + len(value)
-        if writes:
-            yield writes
+            elif (left_s := self._left_of(ttl_s, time_s)) < TTL_S_MIN:
+                self._expired += 1
+                if not has_changes:
+                    continue
+                left_s = 0  # or the value of the earlier export would stay
+            writes.append(_Write(number, key, value, left_s, self._family or family))
+        return writes
+
+    def _left_of(self, ttl_s: float, time_s: float | None) -> float:
+        passed_s = 0.0 if self._keep_expired or time_s is None else max(0, time.time() - time_s)
+        return min(ttl_s - passed_s, TTL_S_MAX)
 
     async def _rehearse(self, db: AsyncDatabase, demands: _Demands) -> None:
         """Have a node judge what is most likely to be above its limits, without writing it."""
