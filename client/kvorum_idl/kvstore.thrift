@@ -44,6 +44,13 @@ struct Found {
   32: optional i64 ttl_ms,
 }
 
+/** What the pair at `index` of a page ends with, as in Found. */
+struct Lifetime {
+  1: required i32 index,
+  31: optional i64 lease_id,
+  32: optional i64 ttl_ms,
+}
+
 /** Keys with begin_key <= key < end_key in one family. */
 struct ConflictRange {
   1: required binary begin_key,
@@ -288,6 +295,7 @@ struct SnapshotGetRangeRequest {
   9: optional string column_family,
   20: optional i64 deadline_ms,
   24: optional bool reverse = false,
+  75: optional bool with_lifetimes,
 }
 
 struct SnapshotGetRangeResponse {
@@ -297,6 +305,7 @@ struct SnapshotGetRangeResponse {
   4: required bool has_more = false,
   20: optional string error_code,
   23: optional binary next_key,
+  76: optional list<Lifetime> lifetimes,
 }
 
 // --- many keys -----------------------------------------------------------------------------------------------------

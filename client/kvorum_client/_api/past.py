@@ -66,7 +66,7 @@ class Past:
 
     async def pages(self) -> AsyncIterator[list[Row]]:
         """All rows in order. Each has what is left of its time to live when the page is read."""
-        fields: dict[str, object] = {**self._range, "read_version": self._version}
+        fields: dict[str, object] = {**self._range, "read_version": self._version, "with_lifetimes": True}
         while True:
             try:
                 page = await self._page(fields)
@@ -76,11 +76,11 @@ class Past:
                 raise
             if not page.key_values:
                 return
-            ttls = await self._ttls_then([key for key, _ in page.key_values])
+            ttls = await self._ttls_of(page)
             if unknown := [key for key, ttl_s in ttls.items() if ttl_s == UNKNOWN]:
                 ttls |= await self._ttls_now(unknown)
             self.unknown += sum(ttl_s == UNKNOWN for ttl_s in ttls.values())
-            yield [Row(key, value, ttls[key]) for key, value in page.key_values]
+            yield [Row(key, value, ttls.get(key, math.inf)) for key, value in page.key_values]
             if not page.has_more:
                 return
             fields["begin_key"] = page.next_key
@@ -121,6 +121,12 @@ class Past:
     async def _look_up(self, keys: list[bytes], **when: object) -> Any:
         fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}
         return await self._call("getMany", fields | when)
+
+    async def _ttls_of(self, page: Any) -> dict[bytes, float | None]:
+        """Keys without a lease or a time to live may be missing."""
+        if page.lifetimes is None:  # from a node of 0.12
+            return await self._ttls_then([key for key, _ in page.key_values])
+        return {page.key_values[each.index][0]: _ttl_s(each) for each in page.lifetimes}
 
     async def _ttls_then(self, keys: list[bytes]) -> dict[bytes, float | None]:
         reply = await self._look_up(keys, read_version=self._version)

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import functools
 import io
 import json
 import math
-import re
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum.core.packed import HEAD_BYTES, packing_of
 from kvorum_client._api.past import UNKNOWN, Row
-from kvorum_client.database.values.codecs import Codec, JsonCodec, codec_named
+from kvorum_client.database.values.codecs import Codec, JsonCodec, _to_json, codec_named
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -28,8 +28,8 @@ LINE_CHARACTERS_MAX: Final = 32 * 1024 * 1024
 TTL_S_MAX: Final = 3660 * 86_400
 
 _JSON: Final = JsonCodec()
-_dump: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
-_LONG_NUMBER: Final = re.compile(rb"\d{16}")
+_DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
+_LONG_NUMBER: Final = b"0" * 16
 _KEYS: Final = frozenset({"key", "key_base64"})
 _VALUES: Final = frozenset({"value", "text", "base64", "deleted"})
 _FIELDS: Final = _KEYS | _VALUES | {"ttl"}
@@ -61,7 +61,7 @@ def first_line(
     time = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
     said = {"kvorum_export": FORMAT, "subspace": subspace, "family": family, "version": version, "time": time}
     said |= {} if values == "json" else {"values": values}
-    return (_dump(said if since is None else said | {"since": since}) + "\n").encode()
+    return (_to_json(said if since is None else said | {"since": since}) + "\n").encode()
 
 
 def last_line(keys: int) -> bytes:
@@ -82,30 +82,45 @@ def line_of(key: bytes, value: bytes, ttl_s: float | None) -> bytes:
 
 
 def _shown_key(key: bytes) -> bytes:
-    with contextlib.suppress(ValueError):
+    try:
         items = unpack(key)
-        if all(type(each) is str or (type(each) is int and abs(each) < 2**53) for each in items) and pack(items) == key:
-            return b'"key":' + _dump(items[0] if len(items) == 1 else items).encode()
+        is_readable = all(map(_is_plain, items)) and pack(items) == key
+    except ValueError:
+        is_readable = False
+    if is_readable:
+        return b'"key":' + _to_json(items[0] if len(items) == 1 else items).encode()
     return b'"key_base64":"%s"' % base64.b64encode(key)
 
 
+def _is_plain(element: object) -> bool:
+    return type(element) is str or (type(element) is int and abs(element) < 2**53)
+
+
 def _shown_value(value: bytes) -> bytes:
-    with contextlib.suppress(ValueError, TypeError, RecursionError):
-        decoded = _JSON.decode(value)
-        shown = b"%d" % decoded if type(decoded) is int else value
-        if _JSON.encode(decoded) == value and _fits_doubles(shown):
-            return b'"value":' + shown
+    if (shown := _as_json(value)) is not None:
+        return b'"value":' + shown
     with contextlib.suppress(UnicodeError):
         if (text := value.decode()).replace("\n", "").isprintable():
-            return b'"text":' + _dump(text).encode()
+            return b'"text":' + _to_json(text).encode()
     return b'"base64":"%s"' % base64.b64encode(value)
+
+
+def _as_json(value: bytes) -> bytes | None:
+    """The JSON of which an import makes these very bytes, if there is one."""
+    try:
+        decoded = _JSON.decode(value)
+        shown = b"%d" % decoded if type(decoded) is int else value
+        return shown if _JSON.encode(decoded) == value and _fits_doubles(shown) else None
+    except (ValueError, TypeError, RecursionError):
+        return None
 
 
 def _fits_doubles(text: bytes) -> bool:
     """Whether a tool that reads all numbers as doubles, such as jq, keeps every integer of this JSON."""
+    if _LONG_NUMBER not in text.translate(_DIGITS_AS_ZEROS):
+        return True
     integers: list[str] = []
-    if _LONG_NUMBER.search(text):
-        json.loads(text, parse_int=integers.append)
+    json.loads(text, parse_int=integers.append)
     return all(abs(int(each)) < 2**53 for each in integers)
 
 
@@ -180,8 +195,8 @@ class Reader:
     def _checked_row(self, fields: dict[str, Any]) -> Row:
         # An export's `value` stands for the bytes that were stored. In other lines it is the program's value.
         row = _row(fields, _JSON if self._is_open or self._values == "bytes" else self._codec)
-        if "deleted" not in fields and _is_of_program(row.key):
-            self._must_be_readable(row.value, self._source(is_json="value" in fields))
+        if "deleted" not in fields:
+            self._must_be_readable(row, self._source(is_json="value" in fields))
         return row
 
     def _source(self, *, is_json: bool) -> str:
@@ -191,18 +206,20 @@ class Reader:
         A backup knows no codec. What goes back to its own subspace is trusted more than what goes elsewhere.
         """
         if not self._is_open:
-            return "bytes"
+            return self._values if is_json else "bytes"
         if self._exported_values is not None:
             return self._exported_values
         if self._goes_back:
             return "bytes" if is_json else self._values
         return "json" if is_json else "bytes"
 
-    def _must_be_readable(self, value: bytes, source: str) -> None:
+    def _must_be_readable(self, row: Row, source: str) -> None:
         """A subspace may mix codecs, so an export goes back unchecked to the codec that it came from."""
-        if self._values in {source, "bytes"} or (meant := _read_by(codec_named(source), value)) is None:
+        if self._values in {source, "bytes"} or not _is_of_program(row.key):
             return
-        found = _read_by(self._codec, value)
+        if (meant := _read_by(codec_named(source), row.value)) is None:
+            return
+        found = _read_by(self._codec, row.value)
         if found is None or (source != "bytes" and found != meant):
             taking = (self._is_open and self._exported_values) or "bytes"
             _refuse(
@@ -260,14 +277,20 @@ def _object(line: str) -> dict[str, Any]:
     return fields
 
 
-def _row(fields: dict[str, Any], codec: Codec) -> Row:
-    if unknown := fields.keys() - _FIELDS:
+@functools.cache
+def _check_names(*names: str) -> None:
+    """The names of a line's fields. Only the few orders that pass are cached."""
+    if unknown := set(names) - _FIELDS:
         _refuse(f"{min(unknown)[:40]!r} is no field of a line; there are {', '.join(sorted(_FIELDS))}")
-    if len(fields.keys() & _KEYS) != 1 or len(fields.keys() & _VALUES) != 1:
+    if len(_KEYS.intersection(names)) != 1 or len(_VALUES.intersection(names)) != 1:
         _refuse("it needs one of key and key_base64, and one of value, text and base64")
+
+
+def _row(fields: dict[str, Any], codec: Codec) -> Row:
+    _check_names(*fields)
     if "key" in fields:
         items = fields["key"] if isinstance(fields["key"], list) else [fields["key"]]
-        if not all(type(each) in {str, int} for each in items):
+        if not {str, int}.issuperset(map(type, items)):
             _refuse("key must be a string, an integer or a list of those; write others as key_base64")
         key = pack(tuple(items))
     else:

@@ -443,6 +443,16 @@ class KvStoreExecutor:
             return binding.number, 0 if lease is None else lease.ttl_ms
         return None, max(0, binding.number - lifetimes.clock_about(max(wall_ms, self.entry_time_ms)))
 
+    def lifetimes_at(
+        self, family: bytes, keys: Sequence[bytes], version: Index, wall_ms: int
+    ) -> Iterator[tuple[int, Index | None, int]]:
+        """Do `time_left_at` for many keys. Yields the index, lease and time of each key that has a time."""
+        current_keys = [self._families.by_name[family].current + key for key in keys]
+        for index in self.lifetimes.maybe_bound(self._engine, current_keys, version):
+            lease_id, ttl_ms = self.time_left_at(family, keys[index], version, wall_ms)
+            if ttl_ms is not None:
+                yield index, lease_id, ttl_ms
+
     def family_exists_at(self, family: bytes, version: Index) -> bool:
         """Whether a family had been created at or before a version."""
         return self._families.existed_at(family, version)

@@ -256,6 +256,17 @@ class Lifetimes:
         since_ms = wall_ms - self.clock_at_ms if self.clock_at_ms else 0
         return int(self.clock_ms) + min(max(since_ms, 0), CLOCK_AGE_MS + CLOCK_STEP_MS)
 
+    def maybe_bound(self, view: View, keys: Sequence[bytes], version: Index) -> list[int]:
+        """The indexes of those `current` keys that may have had a lease or a deadline at a version; others had none."""
+        written = [version + 1 if row is None else row_version(row) for row in view.multi_get(keys)]
+        found = {index for index, at in enumerate(written) if at > version}
+        if self.deadlines:
+            found |= _existing(view, [EXPIRES_PREFIX + key[1:] for key in keys])
+        if self.leases:
+            pairs = zip(written, keys, strict=True)
+            found |= _existing(view, [LEASE_OF_PREFIX + pack_u64(at) + key[1:] for at, key in pairs])
+        return sorted(found)
+
     def past_binding(self, view: View, key: bytes, written: bytes) -> Binding | None:
         """Like `binding_of`, for a write that is not the newest. A deadline that was replaced gives its successor."""
         row = LEASE_OF_PREFIX + written + key
@@ -273,6 +284,11 @@ class Lifetimes:
         """Whether a key has a deadline at or before a time of the cluster's clock."""
         end = DEADLINE_PREFIX + pack_u64(clock_ms + 1)
         return self.deadlines > 0 and next(iter(view.iterate(self.looked_to, end)), None) is not None
+
+
+def _existing(view: View, keys: Sequence[bytes]) -> set[int]:
+    """The indexes of those keys that have a row."""
+    return {index for index, row in enumerate(view.multi_get(keys)) if row is not None}
 
 
 def renewed_ms(view: View, lease_id: Index) -> int | None:

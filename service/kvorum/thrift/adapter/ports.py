@@ -126,6 +126,12 @@ class AppliedState(Protocol):
         """Lease and time to live of a key that existed at a readable version."""
         ...
 
+    def lifetimes_at(
+        self, family: bytes, keys: Sequence[bytes], version: Index, wall_ms: int
+    ) -> Iterator[tuple[int, Index | None, int]]:
+        """Do `time_left_at` for many keys. Yields the index, lease and time of each key that has a time."""
+        ...
+
     def family_exists_at(self, family: bytes, version: Index) -> bool:
         """Whether the family was created at or before a version."""
         ...

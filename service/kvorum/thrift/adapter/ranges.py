@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.cluster_version import RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.limits import WHOLE_RESPONSE_BYTES_MAX
+from kvorum.core.limits import GET_MANY_KEYS_MAX, WHOLE_RESPONSE_BYTES_MAX
 from kvorum.security.accounts import Right
 from kvorum.statemachine.reads.ranges import RangeQuery, keys_of
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.points import check_family_exists, with_version
 from kvorum.thrift.adapter.validation import check_version, checked_family
 from kvorum.thrift.faults import FaultTarget
+from kvorum.thrift.protocol.codec import payload
 from kvorum.thrift.protocol.replies import RANGE_TEMPLATES, encode_pairs
 
 if TYPE_CHECKING:
@@ -153,12 +155,15 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
             self._later(lambda: self._encode_on(result, done))
             return
         if not result.has_more or self.paged:
-            self._answer(self.template.tail(result.next_key))
+            self._answer_page(result)
         elif len(pairs) == self.query.limit:
             self._answer(self.template.unnamed_more)
         else:
             assert result.next_key is not None
             self._read_on(len(pairs), result.next_key)
+
+    def _answer_page(self, result: RangeResult) -> None:
+        self._answer(self.template.tail(result.next_key))
 
     def _read_on(self, count: int, next_key: bytes) -> None:
         """Read another page after one of ``count`` pairs, once there is memory for a reply of any allowed size."""
@@ -263,12 +268,16 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
 class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
     """snapshotGetRange: the same at a version the client names."""
 
-    __slots__ = ()
+    __slots__ = ("with_lifetimes",)
 
     def handle(self, request: Request) -> None:
         """Judge and ask routing."""
         check_version(request.read_version)
         self._judge(request, request.read_version)
+        # An older store lacks the index of leases.
+        self.with_lifetimes = request.with_lifetimes and self.connection.edge.state.cluster_version >= RESULTS
+        if self.with_lifetimes and not 0 < self.query.limit <= GET_MANY_KEYS_MAX:
+            self.query = self.query._replace(limit=GET_MANY_KEYS_MAX)
         self.ask_routing(version=self.version)
 
     def read(self) -> None:
@@ -277,3 +286,18 @@ class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
         family = self.query.family
         check_family_exists(self.connection.edge.state.family_exists_at(family, self.version), family, self.version)
         super().read()
+
+    def _answer_page(self, result: RangeResult) -> None:
+        edge = self.connection.edge
+        assert self.version is not None
+        if not self.with_lifetimes:
+            super()._answer_page(result)
+        # Lifetimes are not read from the scan's view, and the version may have become unreadable since that was taken.
+        elif edge.routing.read_at(self.version, self, self.received, self.deadline):
+            keys = [key for key, _ in result.pairs]
+            found = edge.state.lifetimes_at(self.query.family, keys, self.version, int(edge.wall() * 1000))
+            lifetimes = [
+                payload("Lifetime", {"index": index, "lease_id": lease_id, "ttl_ms": ttl_ms})
+                for index, lease_id, ttl_ms in found
+            ]
+            self._answer(self.template.tail_with(result.next_key, lifetimes=lifetimes))

@@ -157,6 +157,7 @@ class RangeTemplate:
         empty: dict[str, object] = {"key_values": [], "success": True, "has_more": False}
         more: dict[str, object] = {"key_values": [], "success": True, "has_more": True, "next_key": _MARK}
         no_pairs = b"\x0c" + _u32(0)
+        self._method = method
         unnamed: dict[str, object] = {**empty, "has_more": True}
         self._head, self._list, self._end = _cut(encode_reply(method, _SEQID, empty), _SEQID, no_pairs)
         _, _, self.unnamed_more = _cut(encode_reply(method, _SEQID, unnamed), _SEQID, no_pairs)
@@ -174,6 +175,11 @@ class RangeTemplate:
         if next_key is None:
             return self._end
         return b"".join((self._more, _u32(len(next_key)), next_key, self._end_more))
+
+    def tail_with(self, next_key: bytes | None, **more: object) -> bytes:
+        """Like `tail`, with further fields."""
+        fields = {"key_values": [], "success": True, "has_more": next_key is not None, "next_key": next_key, **more}
+        return encode_reply(self._method, _SEQID, fields).removeprefix(self.head(_SEQID, 0))
 
 
 RANGE_TEMPLATES: Final = {name: RangeTemplate(name) for name in ("getRange", "snapshotGetRange")}

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
 from kvorum.core.cluster_version import DOWNTIME
@@ -72,6 +74,44 @@ async def test_get_many_fills_one_reply_and_goes_on_at_its_version(line):
     assert [found.value for found in rest.results] == [large]
     bare = await line.call("getMany", keys=keys, keys_only=True)
     assert [(found.found, found.value) for found in bare.results] == [(True, None), (True, None), (False, None)]
+
+
+async def test_a_range_tells_the_lifetimes_that_get_many_tells(edge, line):
+    """Also of keys that were written or deleted after its version. Keys without one are not listed."""
+    rise(edge)
+    ask = {"read_version": edge.executor.applied_index, "with_lifetimes": True}
+    assert (await line.call("snapshotGetRange", **ask)).lifetimes == []
+    lease_id = (await line.call("grantLease", ttl_ms=60_000)).lease_id
+    ends = [{}, {"ttl_ms": 90_000}, {"lease_id": lease_id}] * 4
+    keys = [b"k%02d" % n for n in range(len(ends))]
+    await commit(line, *[Operation("set", key, b"v", **end) for key, end in zip(keys, ends, strict=True)])
+    ask["read_version"] = (await commit(line, *[Operation("set", key, b"free") for key in keys[9:]])).committed_version
+    await commit(
+        line, *[Operation("set", key, b"new") for key in keys[:3]], *[Operation("delete", k) for k in keys[3:6]]
+    )
+    page = await line.call("snapshotGetRange", **ask, limit=11)
+    found = (await line.call("getMany", keys=keys, read_version=ask["read_version"], with_ttl=True)).results
+    assert ([pair.key for pair in page.key_values], page.next_key) == (keys[:11], keys[11])
+    assert [each.index for each in page.lifetimes] == [1, 2, 4, 5, 7, 8]
+    for each in page.lifetimes:
+        assert each.lease_id == found[each.index].lease_id
+        assert each.ttl_ms >= found[each.index].ttl_ms > 0
+
+
+async def test_a_count_agrees_with_the_keys_of_its_page(line):
+    """Among them are large values, and keys that were deleted or written before or after the version."""
+    keys = [b"k%03d" % n for n in range(300)]
+    await commit(line, *[Operation("set", key, bytes(1 if n % 50 else 20_000)) for n, key in enumerate(keys)])
+    version = (await commit(line, *[Operation("delete", key) for key in keys[::7]])).committed_version
+    await commit(line, *[Operation("delete", key) for key in keys[::5]], Operation("set", b"k007", b"again"))
+    for limit, reverse, at in product((0, 1, 2, 206, 207, 256, 257, 258), (False, True), (None, version)):
+        listed = await line.call("getKeys", limit=limit, reverse=reverse, read_version=at)
+        counted = await line.call("getKeys", limit=limit, reverse=reverse, read_version=at, count_only=True)
+        assert (counted.count, counted.has_more, counted.next_key) == (
+            len(listed.keys),
+            listed.has_more,
+            listed.next_key,
+        )
 
 
 @pytest.mark.slow
