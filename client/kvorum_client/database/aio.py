@@ -39,6 +39,7 @@ from kvorum_client.database.values.given import (
 )
 from kvorum_client.database.values.swap import Swap, make_counter
 from kvorum_client.database.watches.changes import AsyncChanges
+from kvorum_client.database.watches.commits import AsyncCommits
 from kvorum_client.database.watches.mirror import MIRROR_BYTES, AsyncMirror
 from kvorum_client.errors import ConflictError
 from kvorum_client.subspace import Key, Subspace
@@ -391,6 +392,14 @@ class AsyncDatabase:
             from_version: The `AsyncChanges.version` of an earlier watch, to resume after it.
         """
         return AsyncChanges(self.client, self.space, self.codec, start, from_version, prefix=prefix, initial=initial)
+
+    def commits(self, start: Key = (), *, prefix: Key = None, after: str | None = None) -> AsyncCommits:
+        """
+        Follow the keys that `watch` selects, to keep a copy elsewhere; returns an async iterator of `Commit`.
+
+        The rules of `Database.commits` apply.
+        """
+        return AsyncCommits(self, start, prefix, after)
 
     def mirror(
         self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES, wait: Seconds | None = None

@@ -22,6 +22,7 @@ from kvorum_client.database.values.given import age_of, keys_of, lifetime, pairs
 from kvorum_client.database.values.swap import Swap
 from kvorum_client.database.watches.blocking_changes import Changes
 from kvorum_client.database.watches.blocking_mirror import Mirror
+from kvorum_client.database.watches.commits import Commits
 from kvorum_client.database.watches.mirror import MIRROR_BYTES
 from kvorum_client.errors import ConflictError, KvorumError
 
@@ -334,6 +335,18 @@ class Database:
             return await self.db.watch(start, prefix=prefix, initial=initial, from_version=from_version).__aenter__()
 
         return Changes(self._thread.call(begun()), self._thread)
+
+    def commits(self, start: Key = (), *, prefix: Key = None, after: str | None = None) -> Commits:
+        """
+        Follow the keys that `watch` selects, to keep a copy elsewhere; returns an iterator of `Commit`.
+
+        The feed first loads the existing keys in pages, and then yields each commit whole. Pass a saved
+        `Commit.position` as ``after`` to go on from there. If that is impossible, the feed starts over, and says so.
+
+        Raises:
+            ValueError: ``after`` is no position, or is one of other keys.
+        """
+        return Commits(self.db.commits(start, prefix=prefix, after=after), self._thread)
 
     def mirror(
         self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES, wait: Seconds | None = None
