@@ -16,10 +16,17 @@ if TYPE_CHECKING:
     from kvorum_client.database import *  # noqa: F403
     from kvorum_client.queues import *  # noqa: F403
     from kvorum_client.recipes import *  # noqa: F403
+    from kvorum_client.tables import *  # noqa: F403
     from kvorum_client.tasks import *  # noqa: F403
 
 __version__ = "0.13.0"
-_PACKAGES = ("kvorum_client.database", "kvorum_client.recipes", "kvorum_client.queues", "kvorum_client.tasks")
+_PACKAGES = (
+    "kvorum_client.database",
+    "kvorum_client.recipes",
+    "kvorum_client.queues",
+    "kvorum_client.tasks",
+    "kvorum_client.tables",
+)
 _FUNCTIONS = ("connect", "connect_async", "current_job", "report_progress", "transactional")
 
 # An embedded node needs this module, which cannot be imported any more once the main thread has ended.

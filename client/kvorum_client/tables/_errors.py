@@ -1,0 +1,20 @@
+"""The errors of tables."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from kvorum_client.errors import KvorumError
+
+
+class DuplicateError(KvorumError):
+    """Two records have the same values in a unique index. The write that would have caused this changed nothing."""
+
+    fields: tuple[str, ...] = ()
+    """The fields of the index."""
+    keys: tuple[Any, ...] = ()
+    """The key of the record that holds the values, and the key of the other record."""
+
+
+class NotPreparedError(KvorumError):
+    """The table is not declared in this database, or the index is not filled. Call the table's ``prepare``."""

@@ -1,0 +1,198 @@
+"""The keys of a table, its stored definition, and the one function that writes records with their index entries."""
+
+from __future__ import annotations
+
+import functools
+import json
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client.errors import InvalidRequestError
+from kvorum_client.tables._errors import DuplicateError, NotPreparedError
+from kvorum_client.tables._order import MISSING
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from kvorum_client._transactions.transaction import Transaction
+    from kvorum_client.subspace import Subspace
+    from kvorum_client.tables._rows import Row
+
+FORMAT: Final = 1
+INDEXES_MAX: Final = 64
+
+_DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
+
+
+class Spec(NamedTuple):
+    """What is stored of an index."""
+
+    fields: tuple[str, ...]
+    unique: bool
+    defaults: Sequence[tuple[str, Any, dict[str, str]]] = ()
+    """The arguments of `Row.with_default` for records that lack an indexed field."""
+    filled: bool = False
+
+    @property
+    def name(self) -> bytes:
+        """What tells it from the table's other indexes, and begins its entries."""
+        return pack(("unique" if self.unique else "index", ",".join(self.fields)))
+
+
+class Definition(NamedTuple):
+    """What is stored of a table. Every write obeys this, and not the indexes that its own code declares."""
+
+    key: str
+    indexes: dict[bytes, Spec]
+
+    def encode(self) -> bytes:
+        """As JSON."""
+        indexes = [spec._asdict() for spec in self.indexes.values()]
+        return json.dumps({"format": FORMAT, "key": self.key, "indexes": indexes}).encode()
+
+    def completed(self, row: Row) -> Row:
+        """The row with the defaults of the indexed fields that it lacks."""
+        for spec in self.indexes.values():
+            for default in spec.defaults:
+                row = row.with_default(*default)
+        return row
+
+
+@functools.lru_cache(maxsize=256)
+def _decode(name: str, stored: bytes) -> Definition:
+    found = json.loads(stored)
+    if found["format"] > FORMAT:
+        msg = f"the table {name!r} has format {found['format']}, and this kvorum knows {FORMAT}: upgrade it"
+        raise InvalidRequestError(msg)
+    specs = [Spec(tuple(each["fields"]), each["unique"], each["defaults"], each["filled"]) for each in found["indexes"]]
+    return Definition(found["key"], {spec.name: spec for spec in specs})
+
+
+def pointer(key: bytes) -> bytes:
+    """A packed key as a value. It is JSON, like all values of a table."""
+    return b'"%b"' % key.hex().encode()
+
+
+def pointed(value: bytes) -> bytes:
+    """The packed key of a `pointer`."""
+    return bytes.fromhex(value[1:-1].decode())
+
+
+class Entry(NamedTuple):
+    """The key that a record has in an index."""
+
+    key: bytes
+    is_exclusive: bool
+    """Whether another record with the same values would have the same key."""
+
+
+class Write(NamedTuple):
+    """The change of one record. ``key`` is packed; None is no record."""
+
+    key: bytes
+    old: Row | None
+    new: Row | None
+    ttl_s: float | None = None
+
+
+class Place:
+    """One table in one subspace."""
+
+    def __init__(self, space: Subspace, name: str, key: str) -> None:
+        self.name, self.key_field = name, key
+        self.prefix = space.pack(name)
+        self.definition = self.prefix + _DEFINITION
+        self.records = self.prefix + _RECORD
+        self.walks = self.prefix + _WALK
+
+    def defined(self, stored: bytes | None, reading: Spec | None = None) -> Definition:
+        """Decode the definition. Refuses one that does not fit this code, or in which ``reading`` is not filled."""
+        if stored is None:
+            msg = f"the table {self.name!r} is not declared in this database: call its prepare first"
+            raise NotPreparedError(msg)
+        found = _decode(self.name, stored)
+        if found.key != self.key_field:
+            msg = f"the key of the table {self.name!r} is the field {found.key!r}, not {self.key_field!r}"
+            raise InvalidRequestError(msg)
+        if reading is not None and not found.indexes.get(reading.name, reading).filled:
+            msg = f"the index of {self.name!r} on {', '.join(reading.fields)} is not filled: call the table's prepare"
+            raise NotPreparedError(msg)
+        return found
+
+    def entry(self, spec: Spec, key: bytes, row: Row) -> Entry:
+        """A record's entry in an index. Raises ValueError if a value has no place there."""
+        try:
+            values = [row.sort_key(path) for path in spec.fields]
+        except (TypeError, ValueError) as error:
+            pass_on(error)
+            msg = f"the record {unpack(key)[0]!r} of {self.name!r} cannot be indexed on {', '.join(spec.fields)}"
+            msg += f": {error}"
+            raise ValueError(msg) from None
+        is_exclusive = spec.unique and MISSING not in values
+        return Entry(b"".join((self.prefix, spec.name, *values, b"" if is_exclusive else key)), is_exclusive)
+
+    def possible_entry(self, spec: Spec, key: bytes, row: Row | None) -> Entry | None:
+        """Like `entry`, but None where there can be none."""
+        try:
+            return None if row is None else self.entry(spec, key, row)
+        except ValueError as error:
+            pass_on(error)
+            return None
+
+    def duplicate(self, spec: Spec, holder: bytes, key: bytes) -> DuplicateError:
+        """The error for a record whose entry has the value ``holder`` already. It shows no values of fields."""
+        keys = unpack(pointed(holder) + key)
+        error = DuplicateError(
+            f"the records {keys[0]!r} and {keys[1]!r} of {self.name!r} cannot have the same {', '.join(spec.fields)}"
+        )
+        error.fields, error.keys = spec.fields, keys
+        return error
+
+    async def write(
+        self, tr: Transaction, specs: Iterable[Spec], writes: Sequence[Write], holders: dict[bytes, bytes | None]
+    ) -> None:
+        """Write records and their entries. ``holders`` has the entries that the transaction has just read."""
+        moves = [
+            (
+                spec,
+                each,
+                self.possible_entry(spec, each.key, each.old),
+                each.new and self.entry(spec, each.key, each.new),
+            )
+            for spec in specs
+            for each in writes
+        ]
+        # Until an index is filled, a record's old entry may be that of its duplicate.
+        doubtful = [entry for spec, _, old, new in moves for entry in (new, None if spec.filled else old)]
+        if unread := [entry.key for entry in doubtful if entry and entry.is_exclusive and entry.key not in holders]:
+            holders.update(zip(unread, await tr.get_many(unread), strict=True))
+        for move in moves:
+            self._move(tr, holders, *move)
+        for key, _, row, ttl_s in writes:
+            if row is None:
+                tr.delete(self.records + key)
+            else:
+                tr.set(self.records + key, row.encode(), ttl_s=ttl_s)
+
+    def _move(
+        self,
+        tr: Transaction,
+        holders: dict[bytes, bytes | None],
+        spec: Spec,
+        write: Write,
+        old: Entry | None,
+        new: Entry | None,
+    ) -> None:
+        own = pointer(write.key)
+        if old and old != new and holders.get(old.key, own) == own:
+            tr.delete(old.key)
+            holders[old.key] = None
+        if new is None:
+            return
+        holder = holders.get(new.key) or own
+        if holder == own:
+            tr.set(new.key, own, ttl_s=write.ttl_s)  # also if it stays, so that it ends with the record
+            holders[new.key] = own
+        elif spec.filled or old != new:  # else the duplicate is older than the index, and the filling reports it
+            raise self.duplicate(spec, holder, write.key)

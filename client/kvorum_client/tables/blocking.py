@@ -1,0 +1,175 @@
+"""`Table` and `Index`, for code without asyncio. Each call runs its async twin."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+from kvorum_client.database import Database, Transaction
+from kvorum_client.tables.aio import AsyncTable
+from kvorum_client.toolkit import Bridge
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from kvorum_client.tables._pages import Page
+    from kvorum_client.tables.aio import AsyncIndex, Change, RecordKey
+    from kvorum_client.toolkit import Seconds
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class Table(Generic[R]):
+    """
+    Typed records with indexes that always match them. It needs the extra ``tables``.
+
+    ```python
+    orders = kvorum.Table("order", Order, key="id")
+    by_number = orders.index("number", unique=True)
+    orders.prepare(db)
+    orders.put(db, order)
+    ```
+
+    A table holds no connection, so threads, processes and databases may share it. A call that gets a database is a
+    transaction. A call that gets a transaction joins it, and writes nothing if it raises.
+
+    Args:
+        name: The table owns the keys that begin with this name.
+        record: The class of the records: a dataclass or a pydantic model.
+        key: The field that identifies a record. It holds a str, an int or a UUID.
+    """
+
+    def __init__(self, name: str, record: type[R], *, key: str) -> None:
+        self._logic = AsyncTable(name, record, key=key)
+
+    def index(self, *fields: str, unique: bool = False) -> Index[R]:
+        """
+        Define an index on these fields, which `prepare` then declares. ``"address.city"`` is a nested field.
+
+        With ``unique``, no two records may have the same values, unless one of the values is None.
+        """
+        return Index(self._logic.index(*fields, unique=unique))
+
+    def prepare(self, db: Database) -> None:
+        """
+        Declare the table and its indexes, and fill the new ones. Call it at each start, from any number of processes.
+
+        Raises:
+            DuplicateError: Two records break a new unique index. Change one of them, and call again.
+        """
+        _run(db, self._logic.prepare)
+
+    def put(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None) -> None:
+        """
+        Store a record, in place of the one with its key. Stored fields that the class does not know are kept.
+
+        The record expires after ``ttl`` seconds. Without ``ttl`` it never expires, even if the old record would have.
+
+        Raises:
+            DuplicateError: Another record has the same values in a unique index.
+        """
+        _run(db, lambda twin: self._logic.put(twin, record, ttl=ttl))
+
+    def get(self, db: Database | Transaction, key: RecordKey) -> R | None:
+        """Return the record with this key, or None."""
+        return _run(db, lambda twin: self._logic.get(twin, key))
+
+    def delete(self, db: Database | Transaction, key: RecordKey) -> bool:
+        """Delete the record with this key, and return whether it existed."""
+        return _run(db, lambda twin: self._logic.delete(twin, key))
+
+    def page(
+        self,
+        db: Database | Transaction,
+        *,
+        begin: RecordKey | None = None,
+        end: RecordKey | None = None,
+        reverse: bool = False,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> Page[R]:
+        """Return records in the order of their keys. The options are those of `Index.page`."""
+        return _run(
+            db, lambda twin: self._logic.page(twin, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
+        )
+
+    def count(self, db: Database | Transaction, *, begin: RecordKey | None = None, end: RecordKey | None = None) -> int:
+        """Count the records that `page` selects. A node scans their keys."""
+        return _run(db, lambda twin: self._logic.count(twin, begin=begin, end=end))
+
+    def drop_index(self, db: Database, *fields: str) -> bool:
+        """
+        Delete the stored indexes on these fields that this object does not define; return whether there were any.
+
+        `Index.drop` deletes an index that is still defined.
+        """
+        return _run(db, lambda twin: self._logic.drop_index(twin, *fields))
+
+    def rewrite(self, db: Database, name: str, change: Change) -> None:
+        """
+        Pass the fields of each record through ``change``, beside live writes. Indexes and TTLs are kept.
+
+        Args:
+            db: The database.
+            name: Names this rewrite. A call goes on where an earlier one of that name stopped, or does nothing.
+            change: Gets a record's stored fields as JSON has them, and returns fields that fit the class. It may run
+                several times for a record, and also gets records that have the new shape already.
+        """
+        _run(db, lambda twin: self._logic.rewrite(twin, name, change))
+
+
+class Index(Generic[R]):
+    """An index of a `Table`. Until ``prepare`` has filled it, its reads raise `NotPreparedError`."""
+
+    def __init__(self, logic: AsyncIndex[R]) -> None:
+        self._logic = logic
+
+    def get(self, db: Database | Transaction, *values: object) -> R | None:
+        """Return the record that has these values in a unique index, or None."""
+        return _run(db, lambda twin: self._logic.get(twin, *values))
+
+    def page(
+        self,
+        db: Database | Transaction,
+        *values: object,
+        begin: object = None,
+        end: object = None,
+        reverse: bool = False,
+        limit: int = 100,
+        after: str | None = None,
+    ) -> Page[R]:
+        """
+        Return the records whose first fields have these values, in the order of the index and then of their keys.
+
+        Args:
+            db: A database or a transaction.
+            *values: Values for the first fields of the index. Without any, all records are selected.
+            begin: The lower bound of the next field, inclusive.
+            end: The upper bound of the next field, exclusive.
+            reverse: Begin with the last record.
+            limit: The maximum number of records, up to 10,000.
+            after: The `Page.cursor` of the previous page. Any other text raises `InvalidRequestError`.
+        """
+        page = self._logic.page
+        return _run(
+            db, lambda twin: page(twin, *values, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
+        )
+
+    def count(self, db: Database | Transaction, *values: object, begin: object = None, end: object = None) -> int:
+        """Count the records that `page` selects. A node scans their entries."""
+        return _run(db, lambda twin: self._logic.count(twin, *values, begin=begin, end=end))
+
+    def drop(self, db: Database) -> bool:
+        """Delete this index from the database, and return whether it was there. The next ``prepare`` fills it anew."""
+        return _run(db, self._logic.drop)
+
+
+def _run(db: object, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+    """Run ``call`` with the async twin of a database or a transaction."""
+    if isinstance(db, Transaction):
+        return db._run_step(call)  # noqa: SLF001 - of this package
+    if not isinstance(db, Database):
+        msg = f"this needs what connect gives, or its transaction, not {type(db).__name__}; else use AsyncTable"
+        raise TypeError(msg)
+    bridge = Bridge(db)
+    return bridge.run(call(bridge.db))
