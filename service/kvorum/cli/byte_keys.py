@@ -119,10 +119,14 @@ class Keys:
     def _object(self, **fields: bytes | None) -> dict[str, str | None]:
         return for_json(self._encoding, **fields)
 
-    def print_value(self, key: Any, stored: bytes | None) -> None:
-        """Print a value exactly; a terminal gets a line break after it."""
+    async def swap(self, client: KvorumClient, key: Any, expected: Any, value: Any, **ends: Any) -> bool:
+        """Write a key if it has the expected value, where None is a missing key; returns whether that was done."""
+        return await client.compare_and_set(self.pack(key), expected, self.encode(value), family=self.family, **ends)
+
+    def print_value(self, key: Any, stored: bytes | None, **ends: float | None) -> None:
+        """Print a value exactly; a terminal gets a line break after it. ``ends`` are further fields for JSON."""
         if self.target.json:
-            print_json(self.document(key, value=stored) | {"found": stored is not None})
+            print_json(self.document(key, value=stored) | {"found": stored is not None} | ends)
         elif stored is not None:
             shown = self._shown(stored, one_line=False)
             exact = self._encoding is Encoding.TEXT and not self._escapes

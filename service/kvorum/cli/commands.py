@@ -75,7 +75,12 @@ PAGE: Final = {
 """By heading and first word: the modules that declare the command or its sub-commands, and its line of help."""
 
 _ROWS: Final = {name: (heading, *row) for heading, rows in PAGE.items() for name, row in rows.items()}
-_ONLY_OF: Final = {ExitCode.NODE_STOPPED: "serve", ExitCode.LOCK_BUSY: "lock", ExitCode.LOCK_LOST: "lock"}
+_ONLY_OF: Final = {
+    ExitCode.UNMET: "set",
+    ExitCode.NODE_STOPPED: "serve",
+    ExitCode.LOCK_BUSY: "lock",
+    ExitCode.LOCK_LOST: "lock",
+}
 _WORKER_CODES: Final = {
     ExitCode.DONE: "a signal stopped the worker",
     ExitCode.FAILED: "the import failed, or the worker cannot continue, as without a permission",

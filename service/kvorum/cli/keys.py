@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 import sys
+from collections.abc import AsyncIterable
 from contextlib import aclosing
 from typing import Annotated, Any, Final
 
 import typer
 
 from kvorum.cli._times import as_time
-from kvorum.cli.byte_keys import Keys
+from kvorum.cli.byte_keys import STDIN, Keys
 from kvorum.cli.declare import Shared, command, option
-from kvorum.cli.output import run_async, usage_error, write_bytes
+from kvorum.cli.output import note, print_json, run_async, usage_error, write_bytes
 from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, url_option
 from kvorum.cli.text import Encoding
 from kvorum.core.exit_codes import ExitCode
@@ -76,13 +77,23 @@ async def get(keys: Keys, key: Key, consistency: Consistency = None) -> int:
 
     On a terminal, bytes that are not printable are escaped.
 
-    With -o json, the field "encoding" is utf-8, or base64 if the key or the value is not UTF-8.
+    With -o json, the field "encoding" is utf-8, or base64 if the key or the value is not UTF-8. "ttl_seconds" is
+    the time that the key has left, or null if it never expires. A key of a lease has a "lease_id", and shows the
+    lease's whole TTL.
     """
     wanted = keys.read(key)
     keys.target.must_exist()
     async with keys.open(consistency) as client:
-        stored = await client.get(keys.pack(wanted), family=keys.family)
-        keys.print_value(wanted, stored)
+        if keys.target.json:
+            # One request, so that the value and its TTL are of one moment.
+            ask, fields = client._reader(keys.family, None, None)  # noqa: SLF001 - no program needs this
+            (found,) = (await ask("getMany", fields | {"keys": [keys.pack(wanted)], "with_ttl": True})).results
+            stored = bytes(found.value) if found.found else None
+            ttl_s = None if found.ttl_ms is None else found.ttl_ms / 1000
+            keys.print_value(wanted, stored, ttl_seconds=ttl_s, lease_id=found.lease_id)
+        else:
+            stored = await client.get(keys.pack(wanted), family=keys.family)
+            keys.print_value(wanted, stored)
     return ExitCode.NO_KEY if stored is None else keys.ending
 
 
@@ -110,16 +121,36 @@ def set_key(
     lease_id: Annotated[
         int | None, typer.Option("--lease", help="The key expires with this lease, unless the key is written again.")
     ] = None,
-) -> None:
-    """Write a key. Exit code 0 means that the write is on the disks of a majority of the voters."""
+    if_absent: Annotated[bool, typer.Option("--if-absent", help="Write only if the key does not exist.")] = False,
+    if_value: Annotated[
+        str | None, typer.Option("--if-value", help="Write only if the key has this value, which is read like VALUE.")
+    ] = None,
+) -> int:
+    """
+    Write a key. Exit code 0 means that the write is on the disks of a majority of the voters.
+
+    With --if-absent or --if-value, the check and the write are atomic. The exit code is 7 if the check fails.
+    """
+    if if_absent and if_value is not None:
+        usage_error("give --if-absent or --if-value, not both")
+    if value == if_value == STDIN:
+        usage_error("only one of VALUE and --if-value can be read from standard input")
     wanted, given = keys.read(key), keys.read_value(value)  # before the event loop, which would hold back Ctrl-C
+    expected = None if if_value is None else keys.read_value(if_value)
 
-    async def write() -> None:
+    async def write() -> int:
         async with keys.open() as client:
-            await client.set(keys.pack(wanted), keys.encode(given), family=keys.family, lease=lease_id, ttl_s=ttl)
+            if not if_absent and if_value is None:
+                await client.set(keys.pack(wanted), keys.encode(given), family=keys.family, lease=lease_id, ttl_s=ttl)
+            elif not await keys.swap(client, wanted, expected, given, lease=lease_id, ttl_s=ttl):
+                note("not written: the key " + ("exists" if if_absent else "is missing, or has another value"))
+                if keys.target.json:
+                    print_json(keys.document(wanted) | {"ok": False})
+                return ExitCode.UNMET
             keys.acknowledge(wanted)
+            return ExitCode.DONE
 
-    run_async(write())
+    return run_async(write())
 
 
 @command("delete", _KEYS)
@@ -166,6 +197,7 @@ async def range_(
     limit: Annotated[int, typer.Option("--limit", "-l", help="Print at most this many keys. 0 means all.", min=0)] = 0,
     reverse: Annotated[bool, typer.Option("--reverse", "-r", help="Print the keys in descending order.")] = False,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Print no values.")] = False,
+    count: Annotated[bool, typer.Option("--count", help="Print only the number of keys.")] = False,
     consistency: Consistency = None,
     text_prefix: TextPrefix = None,
 ) -> int:
@@ -176,25 +208,36 @@ async def range_(
     kvorum get.
     """
     bounds = keys.bounds(begin, end, _one_prefix(prefix, text_prefix), is_text=text_prefix is not None)
-    before = "[\n  "
+    if count and limit:
+        usage_error("--count counts all keys of the range: leave --limit out")
     keys.target.must_exist()
     async with keys.open(consistency, lasts=True) as client:
-        async for packed, stored in client.scan(*bounds, limit=limit or None, reverse=reverse, family=keys.family):
-            try:
-                key = keys.unpack(packed)
-            except ValueError:
-                keys.cannot_show(f"key {packed!r} is none of a program: kvorum range shows it without --url")
-                continue
-            fields = {} if keys_only else keys.decode(key, stored)
-            if keys.target.json:
-                pair = json.dumps(keys.document(key, **fields), ensure_ascii=False)
-                write_bytes((before + pair).encode("utf-8", "backslashreplace"))
-                before = ",\n  "
-            else:
-                write_bytes(keys.line(key, fields) + b"\n")
+        if count:
+            number = await client.count(*bounds, family=keys.family)
+            keys.target.print(str(number), {"count": number})
+        else:
+            pairs = client.scan(*bounds, limit=limit or None, reverse=reverse, family=keys.family)
+            await _print_pairs(keys, pairs, keys_only=keys_only)
+    return keys.ending
+
+
+async def _print_pairs(keys: Keys, pairs: AsyncIterable[tuple[bytes, bytes]], *, keys_only: bool) -> None:
+    before = "[\n  "
+    async for packed, stored in pairs:
+        try:
+            key = keys.unpack(packed)
+        except ValueError:
+            keys.cannot_show(f"key {packed!r} is none of a program: kvorum range shows it without --url")
+            continue
+        fields = {} if keys_only else keys.decode(key, stored)
+        if keys.target.json:
+            pair = json.dumps(keys.document(key, **fields), ensure_ascii=False)
+            write_bytes((before + pair).encode("utf-8", "backslashreplace"))
+            before = ",\n  "
+        else:
+            write_bytes(keys.line(key, fields) + b"\n")
     if keys.target.json:
         write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
-    return keys.ending
 
 
 @command("watch", _KEYS)

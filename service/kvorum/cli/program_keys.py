@@ -22,6 +22,7 @@ from kvorum_client import KvorumClient, KvorumError, Transaction
 from kvorum_client._api.notation import jsonable
 from kvorum_client.database import AsyncDatabase, Change
 from kvorum_client.database.values.codecs import codec_named
+from kvorum_client.database.values.swap import Swap
 from kvorum_client.subspace import Key, Subspace
 from kvorum_idl.text import decode_text
 
@@ -146,7 +147,11 @@ class ProgramKeys(Keys):
             value = for_json(Encoding.TEXT, **value)
         return {"key": show_key(key)} | value
 
-    def print_value(self, key: Key, stored: bytes | None) -> None:
+    async def swap(self, client: KvorumClient, key: Key, expected: Any, value: Any, **ends: Any) -> bool:
+        self.encode(value)  # refuses null, which a swap takes for a delete
+        return await Swap(self._space, self._codec, key, expected, value, ends).alone(client)
+
+    def print_value(self, key: Key, stored: bytes | None, **ends: float | None) -> None:
         fields = {"value": None} if stored is None else self.decode(key, stored)
         if "error" in fields:
             return
@@ -154,7 +159,7 @@ class ProgramKeys(Keys):
         if value is None:  # a stored null too
             self.ending = ExitCode.NO_KEY
         if self.target.json:
-            print_json(self.document(key, value=value) | {"found": value is not None})
+            print_json(self.document(key, value=value) | {"found": value is not None} | ends)
         elif value is not None:
             write_bytes(self._text(value) + (b"\n" if self._ends_line else b""))
         else:

@@ -25,6 +25,7 @@ class ExitCode(IntEnum):
     NO_CLUSTER = 4, "no node answers, or the cluster has no quorum; nothing was changed"
     UNKNOWN = 5, "time ran out or the connection broke: the change may have been made"
     INCOMPLETE = 6, "not every member could be asked; those that could are good"
+    UNMET = 7, "set: the condition did not hold; nothing was written"
     NODE_STOPPED = 70, "serve: the node stopped itself; its log says why"
     LOCK_BUSY = 75, "lock: somebody else holds it; the command did not run"
     LOCK_LOST = 76, "lock: it was lost while the command ran"

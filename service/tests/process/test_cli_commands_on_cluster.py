@@ -24,6 +24,8 @@ pytestmark = pytest.mark.process
 
 START_S = 120.0
 
+LASTING = {"ttl_seconds": None, "lease_id": None}
+
 
 def here(*arguments: str) -> Result:
     """The same in this process, which is quicker."""
@@ -67,7 +69,7 @@ def test_keys_written_are_read_ranged_and_deleted(endpoints):
 
     assert here("get", "-e", endpoints, "--hex", "636c692f00ff").stdout == "6f6e65\n"
     found = here("get", "-e", endpoints, "cli/b", "-f", "other", "-o", "json", "--consistency", "local")
-    assert json.loads(found.stdout) == {"key": "cli/b", "found": True, "value": "three", "encoding": "utf-8"}
+    assert json.loads(found.stdout) == {"key": "cli/b", "found": True, "value": "three", "encoding": "utf-8"} | LASTING
     found = here("range", "-e", endpoints, "cli/", "cli0", "-o", "json")
     assert json.loads(found.stdout) == [
         {"key": "Y2xpLwD/", "value": "b25l", "encoding": "base64"},
@@ -134,6 +136,51 @@ def test_range_of_a_prefix_holds_all_keys_that_begin_like_it(endpoints):
     assert "leave BEGIN and END out" in both.stderr
 
 
+@pytest.fixture(params=["bytes", "family", "url"])
+def notation(request, endpoints):
+    """The options of each way to name keys."""
+    ways = {"bytes": ("-e", endpoints), "family": ("-e", endpoints, "-f", request.node.originalname)}
+    return ways.get(request.param, ("-u", f"kvorum://{endpoints}/scripts"))
+
+
+def test_set_with_a_condition_writes_or_exits_with_7(notation):
+    """An empty value, as from an unset variable, is refused."""
+    steps = [("a", "--if-value", "a"), ("b", "--if-absent"), ("c", "--if-absent"), ("d", "--if-value", "c")]
+    steps += [("e", "--if-value", ""), ("f", "--if-value", "b"), ("g", "--if-absent", "--if-value", "f")]
+    steps += [("-", "--if-value", "-")]
+    assert [here("set", *notation, "race", *step).exit_code for step in steps] == [7, 0, 7, 7, 2, 0, 2, 2]
+    lost = here("set", *notation, "race", "h", "--if-absent", "-o", "json")
+    assert (json.loads(lost.stdout)["ok"], lost.stderr) == (False, "kvorum: not written: the key exists\n")
+    assert here("get", *notation, "race").stdout.strip('"\n') == "f"
+
+
+def test_if_value_compares_values_and_never_deletes(endpoints):
+    """The order of an object's fields does not count, and null is refused as without a condition."""
+    url = ("-u", f"kvorum://{endpoints}/scripts", "object")
+    assert here("set", *url, '{"a": 1, "b": 2}').exit_code == 0
+    assert here("set", *url, "5", "--if-value", '{"b": 2, "a": 1}').exit_code == 0
+    assert here("set", *url, "null", "--if-value", "5").exit_code == here("set", *url, "null").exit_code != 0
+    assert here("get", *url).stdout == "5\n"
+
+
+def test_get_shows_the_ttl_and_range_counts(notation, endpoints):
+    """For a missing key, a key with a TTL, and a key of a lease."""
+
+    def shown(key):
+        return json.loads(here("get", *notation, key, "-o", "json").stdout)
+
+    assert shown("timed1").items() >= (LASTING | {"found": False}).items()
+    assert here("range", *notation, "--text-prefix", "timed", "--count").stdout == "0\n"
+    with kvorum_package.connect(f"kvorum://{endpoints}") as db, db.lease(ttl=600) as lease:
+        here("set", *notation, "timed1", "v", "--ttl", "1h", "--if-absent")
+        here("set", *notation, "timed2", "v", "--lease", str(lease.id), "--if-absent")
+        assert 3000 < shown("timed1")["ttl_seconds"] <= 3610
+        assert shown("timed2").items() >= {"ttl_seconds": 600, "lease_id": lease.id}.items()
+        counted = here("range", *notation, "--text-prefix", "timed", "--count", "-o", "json")
+    assert json.loads(counted.stdout) == {"count": 2}
+    assert here("range", *notation, "--count", "--limit", "1").exit_code == 2
+
+
 def test_keys_of_programs_are_read_and_written_with_their_url(endpoints):
     """In both directions, and apart from the same names in bytes."""
     url = f"kvorum://{endpoints}/shell"
@@ -144,7 +191,7 @@ def test_keys_of_programs_are_read_and_written_with_their_url(endpoints):
         assert here("get", "-u", url, "greeting").stdout == "hello\n"
         assert (
             here("get", "-u", url, "visits", "-o", "json").stdout
-            == json.dumps({"key": "visits", "value": 5, "found": True}, indent=2) + "\n"
+            == json.dumps({"key": "visits", "value": 5, "found": True} | LASTING, indent=2) + "\n"
         )
         shown = 'greeting\thello\n(\'user\', 42)\t{"name": "Ana"}\nvisits\t5\n'
         assert here("range", "--url", url).stdout == shown
