@@ -179,7 +179,8 @@ class Chores:
     def _ranges(self, worker: str) -> list[WatchRange]:
         space = self._store.space
         if self._crew.chores.is_in_front:
-            spans = [schema.DELAYED.range(space, queue) for queue in self._queues]
+            held = schema.microseconds(joins.NEVER)  # no chore lines these jobs up
+            spans = [(schema.DELAYED.key(space, name), schema.DELAYED.key(space, name, held)) for name in self._queues]
             spans += [kind.range(space) for kind in (schema.WORKER, *self._indexes, schema.REVIEW)]
         else:
             spans = [(schema.WORKER.key(space, worker), schema.WORKER.range(space, worker)[1])]

@@ -239,13 +239,23 @@ async def _fail(store: Store, tr: Transaction, follower: Record, failed_id: str,
 
 async def _check_witness(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:
     """Release a follower that has no witness. If the witness's end would not tell it, settle all predecessors."""
-    last = await tr.get_keys(*schema.AWAITED.range(store.space, follower["id"]), limit=1, reverse=True)
-    if not last:
+    if (witness := await _witness(store, tr, follower, found)) is None:
         _release(store, tr, follower)
-    elif (witness := store.parse(last[0]).id) not in found:
+    elif witness not in found:
         job = (await read(store, tr, [witness]))[witness]
         if job is None or job["state"] in FINISHED or "followed" not in job:
             await _settle(store, tr, follower, await read(store, tr, await _awaited(store, tr, follower["id"])))
+
+
+async def _witness(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> str | None:
+    """The last predecessor that a follower awaits. ``tr`` depends on its key. If all were found, nothing is read."""
+    if "after" not in follower or not found.keys() >= {*follower["after"]}:
+        last = await tr.get_keys(*schema.AWAITED.range(store.space, follower["id"]), limit=1, reverse=True)
+        return store.parse(last[0]).id if last else None
+    witness = max((each for each, job in found.items() if job is None or job["state"] != "done"), default=None)
+    if witness is not None:
+        tr.add_read_conflict_key(schema.AWAITED.key(store.space, follower["id"], witness))
+    return witness
 
 
 async def _copies(store: Store, tr: Transaction, done: list[Record], share: int) -> dict[str, bytes]:

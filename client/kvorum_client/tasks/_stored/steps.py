@@ -99,7 +99,7 @@ async def _still_held(
     store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None
 ) -> list[tuple[Record, Outcome]]:
     keys = [store.entry(record) for record, _ in ends]
-    if version is None or any("followed" in record for record, _ in ends):
+    if version is None:
         found = zip(ends, await tr.get_many(keys), strict=True)
         return [(record | _mark_in(entry), outcome) for (record, outcome), entry in found if entry is not None]
     tr.set_read_version(version)

@@ -256,10 +256,8 @@ async def test_limit_holds_for_jobs_that_expire(site):
         assert sum(len(each.inside) for each in workers) <= 1
 
 
-@pytest.mark.parametrize("task", ["plain", "nap"])
-@simulated
-async def test_plain_job_takes_three_requests(site, task, monkeypatch):
-    """One each to enqueue, claim and end it, beside the watches."""
+def counted(monkeypatch):
+    """The methods that the next programs call."""
     methods = []
 
     class Counter(Observer):
@@ -267,6 +265,14 @@ async def test_plain_job_takes_three_requests(site, task, monkeypatch):
             methods.append(method)
 
     monkeypatch.setattr(simulation, "KvorumClient", functools.partial(simulation.KvorumClient, observer=Counter()))
+    return methods
+
+
+@pytest.mark.parametrize("task", ["plain", "nap"])
+@simulated
+async def test_plain_job_takes_three_requests(site, task, monkeypatch):
+    """One each to enqueue, claim and end it, beside the watches."""
+    methods = counted(monkeypatch)
     program = await Program(site, "a").work(ttl=600)
     await (await program.plain.aenqueue(0)).aresult(30)
     await asyncio.sleep(0.2)
@@ -275,6 +281,26 @@ async def test_plain_job_takes_three_requests(site, task, monkeypatch):
     await asyncio.sleep(0.4)
     assert program.begun == [0, 1]
     assert [each for each in methods if "watch" not in each.lower()] == ["atomicCommit"] * 3
+
+
+@simulated
+async def test_link_of_a_chain_takes_three_commits_and_four_reads(site, monkeypatch):
+    """Its enqueue reads the predecessor, its claim the result, and its end the links and the follower."""
+    methods = counted(monkeypatch)
+    program = await Program(site, "a").work(ttl=600)
+    await (await program.plain.aenqueue(0)).aresult(30)
+    first = await program.plain.aenqueue("first", 1)
+    await asyncio.sleep(0.2)
+    methods.clear()
+    jobs = await program.chain(first, 10)
+    assert [each for each in methods if each != "watch"] == ["getMany", "atomicCommit"] * 10
+    await asyncio.sleep(0.2)
+    methods.clear()
+    await asyncio.sleep(1.5)
+    link = ["getKeys", "getMany", "atomicCommit", "snapshotGetRange", "atomicCommit"]
+    assert [each for each in methods if each != "watch"] == ["getMany", *link * 10, "atomicCommit"]
+    assert methods.count("watch") <= 12
+    assert await jobs[-1].aresult(0) == "link"
 
 
 def test_joins_work_in_tests_and_bad_input_stores_nothing(monkeypatch):
