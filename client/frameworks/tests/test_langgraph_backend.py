@@ -1,6 +1,7 @@
 """The checkpointer under LangGraph's conformance suite, and under real graphs."""
 
 import asyncio
+import math
 import operator
 import random
 import time
@@ -16,6 +17,8 @@ from langgraph.types import Command, interrupt
 
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
+from kvorum_client import Observer
+from kvorum_client.backends import checkpoints
 from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.database.locks.place import LOCKS
@@ -304,3 +307,64 @@ def test_history_that_is_copied_in_newest_first_keeps_its_order(kvorum_db):
         target.put(each.parent_config or THREAD, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
     assert [each.config for each in target.list(THREAD)] == [each.config for each in source.list(THREAD)]
     assert target.get_tuple(THREAD).checkpoint == source.get_tuple(THREAD).checkpoint
+
+
+@pytest.fixture
+def lasting_horizons(monkeypatch):
+    monkeypatch.setattr(checkpoints, "HORIZON_S", math.inf)
+
+
+def put(saver, checkpoint_id, value=b""):
+    checkpoint = empty_checkpoint() | {"id": checkpoint_id, "channel_values": {"c": value}}
+    return saver.put(THREAD, checkpoint | {"channel_versions": {"c": "1"}}, {}, {"c": "1"})
+
+
+@pytest.mark.usefixtures("lasting_horizons")
+def test_a_turn_reads_only_its_latest_checkpoint():
+    """Its three checkpoints and the writes of its two tasks take one request each."""
+    methods = []
+
+    class Counter(Observer):
+        def call_begun(self, method, family):
+            methods.append(method)
+
+    with kvorum.connect("memory:", observer=Counter()) as db:
+        graph = graph_of(KvorumSaver(db))
+        for reads in (3, 4):
+            methods.clear()
+            graph.invoke({"log": ["question"]}, THREAD)
+            assert methods[reads:] == ["atomicCommit"] * 5
+
+
+@pytest.mark.usefixtures("lasting_horizons")
+@pytest.mark.parametrize("reads_first", [True, False])
+def test_a_write_without_a_read_heeds_what_others_have_written(kvorum_db, reads_first):
+    """Before the run has read, or after: a task's first writes, a greater id, a note, and the chunks of a value."""
+    saver, other = KvorumSaver(kvorum_db), KvorumSaver(kvorum_db)
+
+    def after(step):
+        saver.delete_thread("chat")
+        saver.get_tuple(THREAD)
+        step()
+        if not reads_first:
+            saver.get_tuple(THREAD)
+
+    config = {"configurable": {"thread_id": "chat", "checkpoint_id": "b"}}
+    after(lambda: other.put_writes(config, [("c", 1), ("c", 2)], "task"))
+    saver.put_writes(config, [("c", 3)], "task")
+    assert [write[2] for write in saver.get_tuple(put(saver, "b")).pending_writes] == [1, 2]
+
+    after(lambda: put(other, "c"))
+    assert put(saver, "b") == other.get_tuple(THREAD).config
+
+    def leave_a_note():
+        put(other, "z")
+        put(other, "a")
+        other.prune(["chat"])
+
+    after(leave_a_note)
+    assert put(saver, "b") == other.get_tuple(THREAD).config
+
+    after(lambda: put(other, "a", bytes(1_100_000)))
+    put(saver, "b")
+    assert sum(len(value) for _, value in kvorum_db.with_codec("bytes").items()) < 10_000

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from kvorum_client._calls.batches import PAGE_KEYS, commit, operation
 from kvorum_client._calls.watch import watch_request
+from kvorum_client._connections.wire import new_struct
 from kvorum_client._transactions.transaction import means_unknown_family
-from kvorum_client.errors import InvalidRequestError
+from kvorum_client.errors import ConflictError, FutureVersionError, InvalidRequestError, TransactionTooOldError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
 
 if TYPE_CHECKING:
@@ -16,6 +17,13 @@ if TYPE_CHECKING:
 
     from kvorum_client._api.client import KvorumClient
     from kvorum_client._transactions.transaction import Transaction
+
+
+class Unchanged(NamedTuple):
+    """The condition that nothing was written to some ranges after a version."""
+
+    since: int
+    ranges: Sequence[tuple[bytes, bytes]]
 
 
 class Inspector:
@@ -48,11 +56,14 @@ class Inspector:
         endpoint, timeout_s = self.client.endpoints[0], self._caller.settings.timeout_s
         return str((await self._caller.call_node(endpoint, "authenticate", {"token": token}, timeout_s)).user)
 
-    async def commit_if(self, transaction: Transaction, expected: Mapping[bytes, bytes | None]) -> bool:
+    async def commit_if(
+        self, transaction: Transaction, expected: Mapping[bytes, bytes | None], unchanged: Unchanged | None = None
+    ) -> bool:
         """
         Commit the writes of a transaction that has read nothing, in one request; returns whether that was done.
 
-        The condition is that keys have the ``expected`` values, where None is a missing key.
+        The condition is that keys have the ``expected`` values, where None is a missing key, and that the
+        ``unchanged`` ranges are so.
         """
         writes = transaction.operations
         transaction.cancel()
@@ -61,7 +72,16 @@ class Inspector:
             for key, value in expected.items()
         ]
         fields: dict[str, object] = {"read_version": 0, "operations": [*conditions, *writes], "read_conflict_keys": []}
-        return not (await commit(self._caller, fields, None)).unmet
+        if unchanged is not None:
+            fields["read_version"] = unchanged.since
+            fields["read_conflict_ranges"] = [
+                new_struct("ConflictRange", begin_key=begin, end_key=end, column_family=self.family)
+                for begin, end in unchanged.ranges
+            ]
+        try:
+            return not (await commit(self._caller, fields, None)).unmet
+        except (ConflictError, TransactionTooOldError, FutureVersionError):
+            return False
 
     async def judge(self, transaction: Transaction) -> None:
         """

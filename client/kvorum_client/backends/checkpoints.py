@@ -11,6 +11,9 @@ What `langgraph.KvorumSaver` stores, and its logic for both faces.
 
 Commits decide the order of checkpoints. It is that of their ids, which come from the writers' clocks, except for those
 that are noted as late.
+
+A run begins by reading the latest checkpoint. Its writes for greater ids then need no read: each commits only if
+nothing that it would have read has changed since. Otherwise it reads, and commits again.
 """
 
 from __future__ import annotations
@@ -24,6 +27,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
 
 from kvorum_client.backends.values import Head, between
+from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
@@ -40,6 +44,22 @@ PAGE: Final = 20
 """Values that are in memory at once while a thread is copied."""
 NAMESPACES: Final = 25
 """Pruned in one commit. Each call of a subgraph makes one, and each of its channels may take two operations."""
+HORIZONS_MAX: Final = 1000
+"""That one saver remembers; then it begins anew."""
+HORIZON_S: Final = 5.0
+"""How long a `Horizon` is used. A cluster that is restored from a backup has other versions."""
+
+
+class Horizon(NamedTuple):
+    """At this version, a namespace had no checkpoint, no note and no write with an id above ``top``."""
+
+    version: int
+    top: str
+    until: float
+
+
+Horizons: TypeAlias = "dict[tuple[Values, str, str], Horizon]"
+"""By database, thread and namespace."""
 
 
 class Record(NamedTuple):
@@ -113,10 +133,13 @@ def _needed(records: Mapping[Name, Record], channels: Collection[Name]) -> set[N
 class Checkpoints:
     """The threads in a database. A write to a thread in ``locks`` commits only while that lock is held."""
 
-    def __init__(self, values: Values, serde: SerializerProtocol, locks: Mapping[str, AsyncLock]) -> None:
+    def __init__(
+        self, values: Values, serde: SerializerProtocol, locks: Mapping[str, AsyncLock], horizons: Horizons
+    ) -> None:
         self._values = values
         self._serde = serde
         self._locks = locks
+        self._horizons = horizons
 
     def _dump(self, plain: Any, *objects: Any) -> bytes:
         """A line of JSON with ``plain`` and the types and sizes of the objects, then their bytes."""
@@ -148,17 +171,25 @@ class Checkpoints:
         if checkpoint_id := get_checkpoint_id(config):
             return await self._find((*start, checkpoint_id), {})
 
-        async def latest(tr: AsyncTransaction) -> CheckpointTuple | None:
-            for key, stored in (await self._values.items(tr, start, limit=1, reverse=True)).items():
-                late = await self._values.keys(tr, ("late", *start[1:]), limit=1, reverse=True)
-                if late and late[0][3] >= key[3]:
-                    (found,) = await self._values.read(tr, [newer := (*start, late[0][5])])
-                    if found is not None:  # 0.3.0 deletes a checkpoint and leaves its note
-                        return await self._whole(tr, newer, Record(*self._load(found)))
-                return await self._whole(tr, key, Record(*self._load(stored)))
-            return None
+        return await self._values.db.run(partial(self._latest, *start[1:]))
 
-        return await self._values.db.run(latest)
+    async def _latest(self, thread: str, namespace: str, tr: AsyncTransaction) -> CheckpointTuple | None:
+        values, start = self._values, ("checkpoint", thread, namespace)
+        last = await values.items(tr, start, limit=1, reverse=True)
+        late = await values.keys(tr, ("late", thread, namespace), limit=1, reverse=True)
+        key = next(iter(last), (*start, ""))
+        is_overtaken = last and late and late[0][3] >= key[3]
+        if is_overtaken and (found := await self._read(tr, (*start, late[0][5]), {})):
+            return found  # else 0.3.0 has deleted the checkpoint, and left its note
+        # Also those of greater ids: a task's writes may arrive before their checkpoint.
+        writes = await values.items(tr, (), **between(("write", *key[1:]), ("write", thread, namespace)))
+        top = max(each[3] for each in (key, *late, *writes))
+        if len(self._horizons) >= HORIZONS_MAX:
+            self._horizons.clear()
+        horizon = Horizon(await tr.client.get_read_version(), top, monotonic() + HORIZON_S)
+        self._horizons[values, thread, namespace] = horizon
+        own = {name: stored for name, stored in writes.items() if name[3] == key[3]}
+        return await self._whole(tr, key, Record(*self._load(last[key])), own) if last else None
 
     async def search(
         self, config: RunnableConfig | None, wanted: Mapping[str, Any], before: RunnableConfig | None, limit: int | None
@@ -195,23 +226,25 @@ class Checkpoints:
                 yield found
 
     async def _find(self, key: Name, wanted: Mapping[str, Any]) -> CheckpointTuple | None:
-        async def found(tr: AsyncTransaction) -> CheckpointTuple | None:
-            (stored,) = await self._values.read(tr, [key])
-            if stored is None:
-                return None
-            record = Record(*self._load(stored))
-            if any(record.metadata.get(name) != value for name, value in wanted.items()):
-                return None
-            return await self._whole(tr, key, record)
+        return await self._values.db.run(partial(self._read, key=key, wanted=wanted))
 
-        return await self._values.db.run(found)
+    async def _read(self, tr: AsyncTransaction, key: Name, wanted: Mapping[str, Any]) -> CheckpointTuple | None:
+        (stored,) = await self._values.read(tr, [key])
+        if stored is None:
+            return None
+        record = Record(*self._load(stored))
+        if any(record.metadata.get(name) != value for name, value in wanted.items()):
+            return None
+        return await self._whole(tr, key, record, await self._values.items(tr, ("write", *key[1:])))
 
-    async def _whole(self, tr: AsyncTransaction, key: Name, record: Record) -> CheckpointTuple:
+    async def _whole(
+        self, tr: AsyncTransaction, key: Name, record: Record, stored_writes: Mapping[Name, bytes]
+    ) -> CheckpointTuple:
         channels = record.channels(key)
         found = zip(channels, await self._values.read(tr, [*channels.values()]), strict=True)
         values = {channel: self._load(stored)[1] for channel, stored in found if stored is not None}
         writes: dict[Name, tuple[Name, tuple[str, str, Any]]] = {}
-        for (*_, task, _), stored in (await self._values.items(tr, ("write", *key[1:]))).items():
+        for (*_, task, _), stored in stored_writes.items():
             (path, places), *written = self._load(stored)
             for (index, channel), value in zip(places, written, strict=True):
                 order = path, task, index  # in which the run applied them
@@ -247,8 +280,22 @@ class Checkpoints:
             await self._note_if_late(tr, key, get_checkpoint_id(config))
             return stored
 
-        await self._values.write(stored, choose=choose)
+        late = ("late", thread, namespace)
+        if not await self._write_beyond_horizon(key, stored, [(key, key[:3]), (late, late)]):
+            await self._values.write(stored, choose=choose)
         return _config(thread, namespace, checkpoint["id"])
+
+    async def _write_beyond_horizon(
+        self, key: Name, stored: Mapping[Name, bytes], spans: Iterable[tuple[Name, Name]]
+    ) -> bool:
+        """Write without a read, if the id in ``key`` is new and the spans are unchanged; returns whether it did."""
+        horizon = self._horizons.get(place := (self._values, key[1], key[2]))
+        if horizon is None or key[3] <= horizon.top or monotonic() > horizon.until or key[1] in self._locks:
+            return False
+        is_written = await self._values.write_unless_changed(stored, horizon.version, spans)
+        if not is_written:
+            self._horizons.pop(place, None)
+        return is_written
 
     async def _note_if_late(self, tr: AsyncTransaction, key: Name, parent: str | None) -> None:
         """Make a checkpoint the latest although its id is not the greatest."""
@@ -283,7 +330,8 @@ class Checkpoints:
             last = max((key[-1] for key in await self._values.keys(tr, start)), default=-1)
             return [key for key in stored if not 0 <= key[-1] <= last]
 
-        await self._values.write(stored, choose=choose)
+        if not await self._write_beyond_horizon(start, stored, [(start, start)]):
+            await self._values.write(stored, choose=choose)
 
     async def copy(self, source: str, target: str) -> None:
         """Copy a thread, in many commits; each checkpoint that has arrived is complete."""

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
         SerializerProtocol,
     )
 
+    from kvorum_client.backends.checkpoints import Horizons
     from kvorum_client.backends.values import Values
     from kvorum_client.database import AsyncLock
     from kvorum_client.toolkit import Seconds
@@ -74,6 +75,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         self._connection = connection = Connection(db)
         connection.open()
         self._run, self._arun = connection.run, connection.arun
+        self._horizons: Horizons = {}
 
     @property
     def _values(self) -> Values:
@@ -83,7 +85,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
     def _logic(self) -> Checkpoints:
         """Made for each call: LangGraph copies a saver to give it another ``serde``."""
         locks = {thread: lock for (of, thread), lock in _held.get({}).items() if of is self._connection}
-        return Checkpoints(self._values, self.serde, locks)
+        return Checkpoints(self._values, self.serde, locks, self._horizons)
 
     def get_next_version(self, current: str | int | None, channel: None = None) -> str:  # noqa: ARG002 - deprecated
         """Return a channel version above ``current``, which no other branch of the thread has."""

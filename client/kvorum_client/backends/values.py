@@ -22,7 +22,7 @@ import secrets
 import struct
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client._api.inspection import Inspector
+from kvorum_client._api.inspection import Inspector, Unchanged
 from kvorum_client.database import AsyncTransaction, QuotaExceededError, UnavailableError
 from kvorum_idl.clock import wall
 
@@ -215,6 +215,22 @@ class Values:
         if not await self._write_if(has_no_chunks, values, until, also):
             await self.write(values, until, choose)
 
+    async def write_unless_changed(
+        self, values: Mapping[Name, bytes], since: int, spans: Iterable[tuple[Name, Name]]
+    ) -> bool:
+        """
+        Try to write values with one request; returns whether it did.
+
+        It does not if an old or a new value is split, or if a value `between` the keys of a span has changed after the
+        version ``since``.
+        """
+        pack, bounds = self.db.space.pack, itertools.starmap(between, spans)
+        unchanged = Unchanged(since, [(pack(each["begin"]), pack(each["end"])) for each in bounds])
+        has_no_chunks = {("chunks", *key): None for key in values}
+        return 0 < len(values) <= COMMIT_VALUES and await self._write_if(
+            has_no_chunks, values, math.inf, None, unchanged
+        )
+
     async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
         """
         Write a value only if there is one, or only if there is none; returns whether it did.
@@ -256,7 +272,12 @@ class Values:
         return bool(await self.write({key: value}, until, choose))
 
     async def _write_if(
-        self, expected: Mapping[Name, bytes | None], values: Mapping[Name, bytes], until: float, also: _Also = None
+        self,
+        expected: Mapping[Name, bytes | None],
+        values: Mapping[Name, bytes],
+        until: float,
+        also: _Also = None,
+        unchanged: Unchanged | None = None,
     ) -> bool:
         """Write values without a read, if they need no chunks and keys hold what is ``expected``; says if it did."""
         lengths = [len(value) for value in values.values()]
@@ -269,7 +290,7 @@ class Values:
         if also:
             also(tr)
         conditions = {db.space.pack(key): stored for key, stored in expected.items()}
-        return await Inspector(db.client).commit_if(tr.client, conditions)
+        return await Inspector(db.client).commit_if(tr.client, conditions, unchanged)
 
     async def write(
         self,
