@@ -37,6 +37,7 @@ _SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"
 """A tag that means nothing. It lengthens what would have the length of a counter."""
 _COUNTER_AS_TEXT: Final = re.compile(rb"-?[0-9]{17,19}")
 _SCALARS: Final = (str, int, float, bytes, type(None), bytearray, memoryview, date, time, timedelta, Decimal, UUID)
+_PLAIN: Final = frozenset({str, int, float, bool, bytes, type(None)})
 _UNREADABLE: Final = (CBORError, ArithmeticError, LookupError, MemoryError, RecursionError, TypeError, ValueError)
 """cbor2 6 raises only the first; cbor2 5 lets the others through."""
 _IS_CBOR2_5: Final = hasattr(CBOREncoder(io.BytesIO()), "_encoders")
@@ -56,9 +57,9 @@ class CborCodec:
         if value is None:
             msg = "None cannot be stored: a missing key reads as None; delete the key instead"
             raise TypeError(msg)
-        _check((value,), 0)
+        needs_encoders = _check((value,), 0)
         try:
-            encoded = _dumps(value)
+            encoded = _dumps(value, needs_encoders=needs_encoders)
         except CBORError as error:
             raise TypeError(str(error)) from None
         return _SELF_DESCRIBED + encoded if len(encoded) == COUNTER_BYTES else encoded
@@ -82,25 +83,40 @@ class CborCodec:
         raise ValueError(msg)
 
 
-def _check(items: Any, depth: int) -> None:
-    """Refuse what is nested too deeply, and types that are not promised to come back."""
+def _check(items: Any, depth: int) -> bool:
+    """Refuse what is nested too deeply, and types that are not promised to come back; whether `_ENCODERS` matter."""
     if depth > NESTING_MAX:
         msg = f"a value may be nested {NESTING_MAX} deep, and must not contain itself"
         raise ValueError(msg)
+    needs_encoders = False
     for item in items:
-        if isinstance(item, _SCALARS):
+        if type(item) in _PLAIN:
             continue
-        if isinstance(item, Mapping):
-            _check(item.values(), depth + 1)
-        elif not isinstance(item, Sequence | set | frozenset):
-            msg = f"values=cbor cannot store a {type(item).__name__}: make a dict of it, or use a codec of your own"
-            raise TypeError(msg)
-        _check(item, depth + 1)
+        if isinstance(item, dict):  # the usual containers come first, because tests for abstract classes are slow
+            needs_encoders |= _check([*item.values(), *item], depth + 1)
+        elif type(item) is list:
+            needs_encoders |= _check(item, depth + 1)
+        else:
+            needs_encoders |= _check_other(item, depth)
+    return needs_encoders
 
 
-def _dumps(value: Any) -> bytes:
-    if not _IS_CBOR2_5:
-        return cbor2.dumps(value, encoders=_ENCODERS, default=_write_other)
+def _check_other(item: Any, depth: int) -> bool:
+    if isinstance(item, datetime):
+        return item.utcoffset() is None
+    if isinstance(item, _SCALARS):
+        return isinstance(item, tuple(_ENCODERS))
+    if isinstance(item, Mapping):
+        return _check([*item.values(), *item], depth + 1)
+    if isinstance(item, Sequence | set | frozenset):
+        return _check(item, depth + 1) or isinstance(item, Versionstamp)
+    msg = f"values=cbor cannot store a {type(item).__name__}: make a dict of it, or use a codec of your own"
+    raise TypeError(msg)
+
+
+def _dumps(value: Any, *, needs_encoders: bool) -> bytes:
+    if not _IS_CBOR2_5:  # with any encoders, the library takes twice as long for each item
+        return cbor2.dumps(value, encoders=_ENCODERS if needs_encoders else None, default=_write_other)
     stream = io.BytesIO()
     encoder: Any = CBOREncoder(stream, default=_write_other)
     encoders = encoder._encoders  # noqa: SLF001 - cbor2 5 has no argument for them

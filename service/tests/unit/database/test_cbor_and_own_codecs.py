@@ -70,6 +70,13 @@ def test_cbor_keeps_long_strings():
         assert CBOR.decode(CBOR.encode(value)) == value
 
 
+def test_cbor_writes_the_same_bytes_whatever_stands_beside_a_value():
+    """Only a value with some types, such as a time, is given to the library together with kvorum's encoders."""
+    for value in (*VALUES, bytearray(b"a"), memoryview(b"a"), kvorum.Versionstamp(bytes(10), 2), range(3)):
+        for nested in ([value], {"a": (value,)}):
+            assert CBOR.encode([nested, 0, bytes(9), time(1)])[1:].startswith(CBOR.encode([nested, 0, bytes(9)])[1:])
+
+
 def test_cbor_writes_the_same_bytes_with_every_version_of_its_library():
     """Those of release 0.5.0."""
     assert hashlib.sha256(CBOR.encode(VALUES)).hexdigest()[:16] == "a2d11bfe113de607"
