@@ -8,6 +8,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, UnavailableError
+from kvorum_client._connections import pool
 
 OURS, OTHER = "0a" * 16, "0b" * 16
 
@@ -173,3 +174,13 @@ async def test_silent_address_delays_the_start_only_if_it_could_outweigh_the_oth
         began = clock()
         assert await client.get(b"k") == OURS.encode()
         assert clock() - began < longest_s
+
+
+async def test_greetings_answer_the_first_questions(nodes, form, monkeypatch):
+    """A new client asks each address once. It also tells its name there."""
+    monkeypatch.setattr(pool, "USUAL_REPLY_S", 30.0)
+    form(OURS, *nodes)
+    async with client_of(nodes) as client:
+        await client.caller.nodes.look()
+        asked = [[bool(request.program) for _, request in node.calls] for node in nodes]
+    assert [each.count(False) for each in asked] == [1] * len(nodes)

@@ -185,7 +185,17 @@ class NodePool:
             finally:
                 self._opening = False
                 self._changed.set()
+        return self._is_greeted
+
+    @property
+    def _is_greeted(self) -> bool:
         return any(each.greeted and not each.retired for each in self._connections)
+
+    async def await_greeting(self) -> bool:
+        """Wait briefly for the greeting of a connection that `open` has just dialled; whether it was answered."""
+        with contextlib.suppress(UnavailableError):
+            await self._wait_for_change(Deadline(USUAL_REPLY_S))
+        return self._is_greeted
 
     async def settle(self) -> None:
         """Wait briefly if a single call is under way: a question beside that call would need a second connection."""

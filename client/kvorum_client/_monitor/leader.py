@@ -515,7 +515,7 @@ class LeaderTracker:
         """The greeting of a new connection is an answer too."""
         if pool.connections:
             await pool.settle()
-        elif await pool.open(Deadline(times.QUESTION_S)):
+        elif await pool.open(Deadline(times.QUESTION_S)) or await pool.await_greeting():
             return
         self.greeted(await self._ask_status(pool.endpoint))
         pool.address.replies -= 1  # this call was not the program's
