@@ -44,7 +44,7 @@ BUGS: Final = (
         "The end of a predecessor does not depend on the one that it has seen unfinished.",
         (
             Edit(
-                f"{_TASKS}._stored.joins:_check_witness",
+                f"{_TASKS}._stored.joins:_witness",
                 (("tr.get_keys(", "tr.snapshot.get_range("), ("last[0]", "last[0].key")),
             ),
         ),
