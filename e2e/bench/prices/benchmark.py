@@ -12,14 +12,17 @@ Real nodes, a real worker and their caller take turns on a virtual clock, so cou
 import json
 import os
 import platform
+import re
 import subprocess
 import sys
 import sysconfig
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from bench.clusters import BenchError
+import kvorum
+from bench.clusters import BenchError, Kvorum
 from bench.generator import compiled
 from bench.machine import ROOT
 from bench.runner import Harness, Parser, Result
@@ -104,6 +107,21 @@ def _count(program: str, folder: Path, checkout: Path, seed: int) -> dict[str, d
     }
 
 
+def _modules_of_get(folder: Path, checkout: Path) -> Counter[str]:
+    """How many modules of each package the command imports to read a key from a real node."""
+    with Kvorum(folder, nodes=1) as cluster:
+        with kvorum.connect(cluster.url) as db:
+            db.set("key", "value")
+        command = [sys.executable, "-P", "-v", "-m", "kvorum", "get", "--url", cluster.url, "key"]
+        environment = {
+            "PYTHONPATH": os.pathsep.join(str(checkout / package) for package in PACKAGES),
+            "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", ""),
+        }
+        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=True)
+    # -v names every module that is loaded; `-X importtime` misses those of `importlib.import_module`.
+    return Counter(re.findall(r"^import '(\w+)", done.stderr, re.MULTILINE))
+
+
 def add_options(parser: Parser) -> None:
     """What is counted, and what it is compared with."""
     add = parser.add_argument
@@ -120,8 +138,9 @@ def run(harness: Harness) -> None:
     before = {} if options.record else recorded(options.file)
     checkout, parts = _checkout(options.checkout, harness.folder), {}
     has_memory_cache = (checkout / "service" / "kvorum" / "cache").is_dir()
-    for program in ("calls", "large", "site") if has_memory_cache else ("calls", "large"):
+    for program in ("calls", "large", "bulk", *(["site"] if has_memory_cache else [])):
         parts |= _count(program, harness.folder / program, checkout, options.seed)
+    parts["kvorum get: caller: modules"] = _modules_of_get(harness.folder, checkout)
     prices = {name: float(f"{sum(counts.values()):.5g}") for name, counts in parts.items()}
     harness.figures |= {"prices": prices, "recorded": before, "parts": parts}
     if options.record:

@@ -2,7 +2,7 @@
 The calls that `prices` counts. It runs this program under lockstep.c, with the kvorum of any checkout.
 
 This process is the caller. It forks three nodes and a worker, and writes the counts of each call into counts.json.
-Each call is counted for one virtual second, so that the same number of timers fall into it, whatever their phase.
+Each call is counted for whole virtual seconds, and often enough that one more tick of a timer hardly moves its price.
 """
 
 import asyncio
@@ -33,7 +33,12 @@ from kvorum.testing.settling import is_settled
 BENCHMARKS: Final = f"{Path(__file__).parents[1]}/"
 """Code in this folder has no price."""
 NODES: Final = {"leader", "followers"}
+ROLES: Final = {"caller", *NODES}
+SECONDS: Final = 5
+"""Of a count of paced calls. It spans the slow timers of nodes and clients, which a single second has only at times."""
 CALLS: Final = 160
+READS: Final = 640
+"""A second. A read is so cheap that, at a lower rate, most of its price would be the nodes' idle work."""
 WRITERS: Final = 64
 ROUNDS: Final = 128
 """A node keeps so many outcomes of a client. After as many rounds of warming up, each write displaces one."""
@@ -123,6 +128,13 @@ class Counting:
         assert all(counts[role]["byte codes"] for role in roles), f"{call}: a process was not traced"
         counts["all"]["requests"] = {name: count / operations for name, count in (self._requests() - before).items()}
 
+    def paced(self, name: str, call: Callable[[int], object], rate: int, roles: set[str] = ROLES) -> None:
+        """Count a call that is made `rate` times a second, after a second of warming up."""
+        repeat(call, rate)
+        with self.count(name, rate * SECONDS, roles):
+            for _ in range(SECONDS):
+                repeat(call, rate)
+
 
 def repeat(call: Callable[[int], object], times: int) -> None:
     """Spread the calls evenly over one second."""
@@ -135,11 +147,8 @@ def repeat(call: Callable[[int], object], times: int) -> None:
 def set_and_get(counting: Counting) -> None:
     """One blocking program."""
     with kvorum.connect(counting.cluster.url) as db:
-        calls = {"set": lambda n: db.set(("key", n % BATCH), RECORD), "get": lambda n: db.get(("key", n % BATCH))}
-        for name, call in calls.items():
-            repeat(call, CALLS)
-            with counting.count(name, CALLS, {"caller", *NODES}):
-                repeat(call, CALLS)
+        counting.paced("set", lambda n: db.set(("key", n % BATCH), RECORD), CALLS)
+        counting.paced("get", lambda n: db.get(("key", n % BATCH)), READS)
         assert db.get(("key", 0)) == RECORD
 
 
@@ -175,7 +184,7 @@ async def gathered_writers(counting: Counting) -> None:
 
     async with kvorum.connect_async(counting.cluster.url) as db:
         await write(ROUNDS // 8)
-        with counting.count("64 writers of one program", ROUNDS // 4 * WRITERS, {"caller", *NODES}):
+        with counting.count("64 writers of one program", ROUNDS // 4 * WRITERS, ROLES):
             await write(ROUNDS // 4)
 
 
@@ -187,9 +196,7 @@ def tasks(counting: Counting) -> None:
     def call(number: int) -> None:
         assert priced.echo.enqueue(number).result(timeout=WAIT_S) == number
 
-    repeat(call, TASKS // 2)
-    with counting.count("single task", TASKS, {"caller", "parent", "children", *NODES}):
-        repeat(call, TASKS)
+    counting.paced("single task", call, TASKS, {"parent", "children", *ROLES})
     queue = priced.app.queue()
     queue.pause()
     for _ in range(BACKLOG // BATCH):

@@ -4,11 +4,12 @@ import os
 from typing import Final
 
 import kvorum
-from bench.prices.calls import NODES, Counting, lockstep, main, repeat
+from bench.prices.calls import READS, Counting, lockstep, main
 
 VALUE_BYTES: Final = 100_000
 """A socket takes such a value at once, so the kernel's timing does not decide in how many pieces it arrives."""
-CALLS: Final = 32
+KEYS: Final = 32
+"""Each is written once a second."""
 
 
 def large_calls(counting: Counting) -> None:
@@ -16,11 +17,8 @@ def large_calls(counting: Counting) -> None:
     lockstep.lockstep_count_buffers()
     value = os.urandom(VALUE_BYTES)
     with kvorum.connect(f"{counting.cluster.url}?values=bytes") as db:
-        calls = {"large set": lambda n: db.set(("key", n), value), "large get": lambda n: db.get(("key", n))}
-        for name, call in calls.items():
-            repeat(call, CALLS)
-            with counting.count(name, CALLS, {"caller", *NODES}):
-                repeat(call, CALLS)
+        counting.paced("large set", lambda n: db.set(("key", n), value), KEYS)
+        counting.paced("large get", lambda n: db.get(("key", n % KEYS)), READS)
         assert db.get(("key", 0)) == value
 
 

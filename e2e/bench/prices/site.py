@@ -3,29 +3,18 @@
 import asyncio
 import itertools
 import time
-from collections.abc import Callable
 from typing import Final
 
 from celery import Celery
 from django.core.cache import caches
 
 from bench.cache_site import MEDIUM, Site, on_kvorum
-from bench.prices.calls import CALLS, NODES, RECORD, WAIT_S, Counting, main, repeat
+from bench.prices.calls import CALLS, RECORD, ROLES, SECONDS, WAIT_S, Counting, main
 from kvorum_client.backends.channels import KvorumChannelLayer
 
-ROLES: Final = {"caller", *NODES}
 PAGES: Final = 32
 USERS: Final = 16
 MESSAGES: Final = 32
-SECONDS: Final = 5
-"""Of each count. The calls are so cheap that a node's slower timers would show, if they fell into only some counts."""
-
-
-def _count(counting: Counting, name: str, call: Callable[[int], object], rate: int, roles: set[str] = ROLES) -> None:
-    repeat(call, rate)
-    with counting.count(name, rate * SECONDS, roles):
-        for _ in range(SECONDS):
-            repeat(call, rate)
 
 
 def cache(counting: Counting) -> None:
@@ -36,11 +25,11 @@ def cache(counting: Counting) -> None:
     site, durable = Site(settings, users=USERS), caches["durable"]
     site.log_in()
     site.fill()
-    _count(counting, "cache.get", lambda _: site.get(), CALLS, {"caller", "leader"})
-    _count(counting, "cache.set", lambda _: site.set_2k(), CALLS)
-    _count(counting, "page", lambda _: site.page(), PAGES)
+    counting.paced("cache.get", lambda _: site.get(), CALLS, {"caller", "leader"})
+    counting.paced("cache.set", lambda _: site.set_2k(), CALLS)
+    counting.paced("page", lambda _: site.page(), PAGES)
     numbers = itertools.count()
-    _count(counting, "durable cache.set", lambda _: durable.set(f"new:{next(numbers)}", MEDIUM), CALLS)
+    counting.paced("durable cache.set", lambda _: durable.set(f"new:{next(numbers)}", MEDIUM), CALLS)
     assert not site.cache.stats().dropped
     assert not durable.stats().dropped
 
@@ -53,7 +42,7 @@ def delay(counting: Counting) -> None:
     def mail(user: int) -> None:
         """Never runs."""
 
-    _count(counting, "delay()", mail.delay, CALLS)
+    counting.paced("delay()", mail.delay, CALLS)
 
 
 async def group_send(counting: Counting) -> None:
