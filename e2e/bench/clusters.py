@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Self
 
+from bench import machine
 from kvorum.testing import Certificates, LocalCluster, Process, find_free_ports, stop_all, wait_for
 from kvorum_client import KvorumClient, Tls
 
@@ -101,8 +102,7 @@ class Cluster:
     def cpu_seconds(self) -> list[float]:
         """CPU time of each node since its start."""
         self.check()
-        # The number is what clock_getcpuclockid gives; /proc counts in steps of 10 ms.
-        return [time.clock_gettime(~node.pid << 3 | 2) for node in self.nodes]
+        return [machine.cpu_seconds(node.pid) for node in self.nodes]
 
     def disk_bytes(self) -> list[tuple[int, int]]:
         """For each node, the bytes that its log takes on disk, and those of its other files."""

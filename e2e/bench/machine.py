@@ -92,6 +92,12 @@ def descendants(pid: int) -> list[int]:
     return found[1:]
 
 
+def cpu_seconds(pid: int) -> float:
+    """The CPU time of a process since its start."""
+    # The number is what clock_getcpuclockid gives; /proc counts in steps of 10 ms.
+    return time.clock_gettime(~pid << 3 | 2)
+
+
 def proportional_mib(pid: int) -> float:
     """A process's memory, with its share of the pages that it has in common with others (PSS)."""
     return int(re.search(r"^Pss: +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)[1]) / 1024

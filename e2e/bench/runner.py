@@ -42,6 +42,7 @@ MODULES: Final = {
     "clear": "large_store.clear",
     "failover": "recovery.failover",
     "false-alarms": "sick.false_alarms",
+    "features": "features.benchmark",
     "fleet": "fleet.benchmark",
     "idle": "load.idle",
     "large-store": "large_store.benchmark",

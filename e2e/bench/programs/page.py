@@ -6,6 +6,7 @@ import math
 import statistics
 from typing import TYPE_CHECKING, Any, Final
 
+from bench.pages import rounded, with_range, with_section
 from bench.programs.load import CALLS, OVERWRITES, OVERWRITTEN_KEYS
 from bench.runner import Ratio
 
@@ -19,8 +20,6 @@ Row = dict[str, Any]
 
 NAMES: Final = {"kvorum": "kvorum", "etcd": "etcd", "redis": "Redis", "file": "`file:`", "diskcache": "diskcache"}
 RIVALS: Final = ("etcd", "redis", "diskcache")
-BEGIN: Final = "<!-- begin: written by make programs -->"
-END: Final = "<!-- end: written by make programs -->"
 PICTURE: Final = "programs.svg"
 FURTHER: Final = {
     "leader_reads": "With `consistency=leader`, a get asks no quorum, as with Redis. No mean counts it:",
@@ -52,21 +51,10 @@ def _mean(report: Report, rival: str) -> float:
     return statistics.geometric_mean(_ratio(row, rival) for row in _rows(report, rival))
 
 
-def _rounded(ratio: float) -> str:
-    """A ratio with one decimal, since a few short rounds support no more; a tiny one keeps its first digit."""
-    return f"{ratio:.1f}" if ratio >= 0.1 else f"{ratio:.1g}"
-
-
-def _with_range(ratio: Ratio) -> str:
-    """The range is left out if its ends round to the same figure."""
-    median, lowest, highest = map(_rounded, ratio)
-    return median if lowest == highest else f"{median} ({lowest} to {highest})"
-
-
 def _two_digits(figure: float) -> str:
     """A rate or a time with two significant digits."""
-    rounded = float(f"{figure:.2g}")
-    return f"{rounded:,.0f}"
+    digits = float(f"{figure:.2g}")
+    return f"{digits:,.0f}"
 
 
 def line(row: Row) -> str:
@@ -88,11 +76,11 @@ def _rates(rows: list[Row], report: Report | None = None) -> str:
     body = [
         [row["call"], str(row["programs"])]
         + [_two_digits(_median(row, store, "rate")) for store in stores]
-        + [_with_range(_spread(row, rival)) for rival in rivals]
+        + [with_range(_spread(row, rival)) for rival in rivals]
         for row in rows
     ]
     if report:
-        means = (f"**{_rounded(_mean(report, rival))}**" for rival in rivals)
+        means = (f"**{rounded(_mean(report, rival))}**" for rival in rivals)
         body.append(["geometric mean", "", *[""] * len(stores), *means])
     return _table(head + [f"{NAMES[ours]} / {NAMES[rival]}" for rival in rivals], body)
 
@@ -170,7 +158,7 @@ def _panel(report: Report, rival: str, left: int, doublings: range) -> Iterator[
     def x_of(ratio: float) -> float:
         return left + 36 + (math.log2(ratio) - doublings[0]) / (len(doublings) - 1) * (_PANEL - 72)
 
-    title = f"{'file:' if rival == 'diskcache' else 'kvorum'} / {NAMES[rival]}, mean {_rounded(_mean(report, rival))}"
+    title = f"{'file:' if rival == 'diskcache' else 'kvorum'} / {NAMES[rival]}, mean {rounded(_mean(report, rival))}"
     yield _text(left + _PANEL / 2, _TOP - 14, title, "middle", "title")
     for doubling in doublings:
         x = x_of(2**doubling)
@@ -183,7 +171,7 @@ def _panel(report: Report, rival: str, left: int, doublings: range) -> Iterator[
         start, end = sorted((x_of(1), x_of(ratio)))
         yield _bar(start, y, end - start, row["programs"])
         x, anchor = (end + 4, "start") if ratio >= 1 else (start - 4, "end")
-        yield _text(x, y + 10, _rounded(ratio), anchor, "value")
+        yield _text(x, y + 10, rounded(ratio), anchor, "value")
 
 
 def picture(report: Report) -> str:
@@ -206,20 +194,12 @@ def picture(report: Report) -> str:
     return "\n".join([*parts, "</svg>\n"])
 
 
-def _with_section(page: Path, text: str) -> str:
-    before, begin, rest = page.read_text(encoding="utf-8").partition(BEGIN)
-    _, end, after = rest.partition(END)
-    if not end:
-        raise ValueError(f"{page} lacks the lines {BEGIN} and {END}")
-    return f"{before}{begin}\n\n{text}\n\n{end}{after}"
-
-
 def publish(report: Report, root: Path) -> None:
     """Replace the marked section and the picture; nothing if a mark or a row is missing."""
     if [len(_rows(report, rival)) // len(CALLS) for rival in RIVALS] != [2, 2, 1]:
         raise ValueError("only a run with all calls, stores and numbers of programs can be published")
     page = root / "docs/performance.md"
     figures = f"![The ratios of the tables below, as bars]({PICTURE})\n\n{_published(report)}"
-    text = _with_section(page, figures)
+    text = with_section(page, "programs", figures)
     page.with_name(PICTURE).write_text(picture(report), encoding="utf-8")
     page.write_text(text, encoding="utf-8")

@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from bench import runner
+from bench import pages, runner
 from bench.programs import benchmark as programs
 from bench.programs import page as programs_page
 from bench.programs.load import CALLS, LEADER_READ, OVERWRITTEN_SCAN, READS, Program, Run, WrongAnswerError, random_text
@@ -58,8 +58,9 @@ def test_publishing_replaces_the_marked_section_and_nothing_else(root):
         assert side_row not in page
     assert "Z80" in page
     assert "Z81" not in page
-    assert page.split(programs_page.BEGIN)[0] == original.split(programs_page.BEGIN)[0]
-    assert page.split(programs_page.END)[1:] == original.split(programs_page.END)[1:]
+    begin, end = pages.marks("programs")
+    assert page.split(begin)[0] == original.split(begin)[0]
+    assert page.split(end)[1:] == original.split(end)[1:]
     values = ET.parse(root / "docs/programs.svg").findall("{*}text[@class='value']")
     assert [value.text for value in values] == ["4.0"] * 8 + ["1.0"] * 8 + ["0.5"] * 16 + ["0.05"] * 8
     assert all(float(value.get("x")) > 0 for value in values)

@@ -3,9 +3,9 @@
 import os
 import time
 
-from celery import Celery
+import celery
 
-app = Celery(broker=os.environ["BENCH_URL"], backend=os.environ["BENCH_URL"])
+app = celery.Celery(broker=os.environ["BENCH_URL"], backend=os.environ["BENCH_URL"])
 app.conf.update(task_acks_late=True, task_reject_on_worker_lost=True)
 
 
@@ -34,3 +34,14 @@ def result(job: str, timeout_s: float) -> float:
 def call(timeout_s: float) -> float:
     """Enqueue a job, and wait for it."""
     return now.delay(0).get(timeout=timeout_s)
+
+
+@app.task
+def link(before: int = 0) -> int:
+    """One more than the result of the job before it."""
+    return 1 + before
+
+
+def chain(length: int, timeout_s: float) -> int:
+    """Enqueue jobs of which each waits for the one before it, and wait for the last."""
+    return celery.chain(link.s() for _ in range(length)).delay().get(timeout=timeout_s)

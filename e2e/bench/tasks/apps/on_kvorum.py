@@ -32,3 +32,17 @@ def result(job: str, timeout_s: float) -> float:
 def call(timeout_s: float) -> float:
     """Enqueue a job, and wait for it."""
     return now.enqueue(0).result(timeout=timeout_s)
+
+
+@app.task
+def link() -> int:
+    """One more than the result of the job before it."""
+    return 1 + sum(kvorum.current_job().results)
+
+
+def chain(length: int, timeout_s: float) -> int:
+    """Enqueue jobs of which each waits for the one before it, and wait for the last."""
+    job = link.enqueue()
+    for _ in range(length - 1):
+        job = link.using(after=[job]).enqueue()
+    return job.result(timeout=timeout_s)
