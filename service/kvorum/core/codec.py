@@ -38,9 +38,7 @@ All integers are big-endian.
 from __future__ import annotations
 
 import struct
-from io import BytesIO
-from itertools import repeat
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import LocalError
 from kvorum.core.limits import TRANSACTION_OPERATIONS_CEILING
@@ -61,7 +59,6 @@ from kvorum.core.operations import (
 )
 from kvorum.core.queues import LOCKS
 from kvorum.core.steps import finished
-from kvorum_idl.strings import BULK_MIN, Heads, OtherFormError
 from kvorum_idl.values import FENCED_MAX, HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -137,11 +134,6 @@ _pack_identified_head = struct.Struct(">B16sqxI").pack
 
 _SET_DEFAULT: Final = bytes((MutationKind.SET, 0))
 _DELETE_DEFAULT: Final = bytes((MutationKind.DELETE, 0))
-_KEYS_SET: Final = Heads(_SET_DEFAULT)
-_VALUES: Final = Heads(b"")
-
-Sets: TypeAlias = dict[tuple[bytes, bytes], bytes]
-"""The last value that a commit gives each key, by family and key. The family is always the default one."""
 
 
 def encode_set(family: bytes, key: bytes, value: bytes) -> bytes:
@@ -302,37 +294,6 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
     if data[offset] == OPCODE_FENCE:
         return decode_fence(data[at:])
     return _decode_lease_or_access(opcode, _Cursor(data, at))
-
-
-def decode_with_sets(data: bytes, offset: int) -> Generator[None, None, tuple[WriteOperation, Sets | None]]:
-    """
-    As `decode_in_steps`, but quicker for a commit of many plain sets in the default family and no other mutation.
-
-    Such a commit comes without its mutations, and with its `Sets`. Any other operation comes whole, and with None.
-    """
-    if data[offset] & ~IDENTIFIED == OPCODE_COMMIT:
-        at = offset + 1 + (IDENTITY_BYTES if data[offset] & IDENTIFIED else 0)
-        flags, read_version, count = _COMMIT_HEAD.unpack_from(data, at)
-        if count >= BULK_MIN and (found := (yield from _decode_sets(data, at + _COMMIT_HEAD.size, count))):
-            sets, conflict_set = found
-            return (yield from _decode_commit(_COMMIT_HEAD.pack(flags, read_version, 0) + conflict_set, 0)), sets
-    return (yield from decode_in_steps(data, offset)), None
-
-
-def _decode_sets(data: bytes, at: int, count: int) -> Generator[None, None, tuple[Sets, bytes] | None]:
-    """The mutations of a commit and the bytes after them; None unless all are plain sets in the default family."""
-    sets: Sets = {}
-    stream = BytesIO(data)
-    stream.seek(at)
-    for left in range(count, 0, -STEP_ITEMS):
-        keys = zip(repeat(DEFAULT_FAMILY), _KEYS_SET.strings(stream.read, min(left, STEP_ITEMS)))
-        try:
-            sets.update(zip(keys, _VALUES.strings(stream.read, left), strict=False))
-        except OtherFormError:
-            return None
-        if left >= STEP_ITEMS:
-            yield
-    return sets, stream.read()
 
 
 def decode_fence(identities: bytes) -> Fence:

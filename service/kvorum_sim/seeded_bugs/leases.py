@@ -105,8 +105,8 @@ BUGS: Final = (
         "The time of a key counts from the clock in the log, which may be half a second late.",
         (
             edit(
-                "statemachine.expiry.expiry:StagedLifetimes.bind",
-                ("self.clock_ms + self._late_ms(time_ms) + min(", "self.clock_ms + 0 * self._late_ms(time_ms) + min("),
+                "statemachine.expiry.expiry:StagedLifetimes._bind_to_deadlines",
+                ("self.clock_ms + self._late_ms(time_ms),", "self.clock_ms + 0 * self._late_ms(time_ms),"),
             ),
         ),
         kinds=("crash",),

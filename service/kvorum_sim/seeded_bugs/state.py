@@ -198,12 +198,13 @@ BUGS: Final = (
         (
             edit(
                 "statemachine.commits.group:ApplyGroup._put_rows",
+                ("islice(left, SLICE_WORK)", "islice(left, 1)"),
                 (
-                    "        if position % SLICE_WORK == 0:\n",
+                    "        if len(some) == SLICE_WORK:\n",
                     (
                         "        self._engine.write(self._batch)\n"
                         "        self._batch = self._engine.batch()\n"
-                        "        put = self._put = self._batch.put\n"
+                        "        self._put = self._batch.put\n"
                         "        if True:\n"
                     ),
                 ),

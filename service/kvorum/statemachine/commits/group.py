@@ -3,7 +3,7 @@ One applied group: a write batch, the overlay of what it will do, and one outcom
 
 Nothing of the group can be seen until `finish` has written its batch; a group that is dropped has changed nothing. The
 common cases, a plain set or delete and an identified set in the default family, are tight loops that cut the rows
-straight out of the log record; everything else is decoded first. A large commit of plain sets has a tight loop too.
+straight out of the log record; everything else is decoded first.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ from kvorum.core.cluster_version import (
     encode_version,
     too_new,
 )
-from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, TAG_BYTES, decode_with_sets, identity_of
+from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, TAG_BYTES, decode_in_steps, identity_of
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, LocalError, Refusal
 from kvorum.core.expiry import Expiry
@@ -36,6 +36,7 @@ from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import (
     APPLIED,
     ATOMIC_KINDS,
+    DEFAULT_FAMILY,
     LOOKUP_KINDS,
     AccessChange,
     Applied,
@@ -86,7 +87,6 @@ from kvorum_idl.values import STAMP_BYTES
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
-    from kvorum.core.codec import Sets
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
     from kvorum.core.operations import WriteOperation
@@ -121,6 +121,7 @@ _PLAIN_HEAD: Final = struct.Struct(">HI")
 """Opcode and family length as one number, then the key length."""
 _SET: Final = MutationKind.SET
 _DELETE: Final = MutationKind.DELETE
+_LEASED: Final = MutationKind.LEASED
 _PLAIN_SET: Final = MutationKind.SET << 8
 _PLAIN_DELETE: Final = MutationKind.DELETE << 8
 _IDENTIFIED_SET: Final = MutationKind.SET | IDENTIFIED
@@ -132,7 +133,8 @@ _ABOVE_ALL_IDS: Final = 1 << 63
 _BODY_AT: Final = _OPCODE_AT + 1 + IDENTITY_BYTES
 _IDENTIFIED_KEY_LENGTH_AT: Final = _BODY_AT + 1
 _IDENTIFIED_KEY_AT: Final = _IDENTIFIED_KEY_LENGTH_AT + 4
-_SET_IN_DEFAULT: Final = KIND_SET + family_varint(DEFAULT_FAMILY_ID)
+_DEFAULT_VARINT: Final = family_varint(DEFAULT_FAMILY_ID)
+_SET_IN_DEFAULT: Final = KIND_SET + _DEFAULT_VARINT
 _COMMAND: Final = EntryKind.COMMAND
 _unpack_identified = _IDENTIFIED_HEAD.unpack_from
 _unpack_plain = _PLAIN_HEAD.unpack_from
@@ -211,7 +213,7 @@ class ApplyGroup:
         self._known_lifetimes = lifetimes
         self._lifetimes: StagedLifetimes | None = None
         self._entries = entries
-        self._nets: dict[Index, Net | Sets] = {}
+        self._nets: dict[Index, Net] = {}
         """What each entry that is not plain has made of its keys, for the atomic operations after it."""
         self.full = False
         """The group ends here, although there are more entries: it takes much memory, or they must see it written."""
@@ -313,7 +315,7 @@ class ApplyGroup:
             yield from self._stage_internal(entry)
             self.outcomes.append(None)
             return
-        operation, sets = yield from decode_with_sets(entry.record, _OPCODE_AT)
+        operation = yield from decode_in_steps(entry.record, _OPCODE_AT)
         if self.outcomes and (
             isinstance(operation, AccessChange) or (isinstance(operation, AtomicCommit) and operation.clears)
         ):
@@ -323,7 +325,7 @@ class ApplyGroup:
         self.work += OTHER_WORK
         identity = identity_of(entry.record, _OPCODE_AT)
         if identity is None:
-            outcome = yield from self._stage_operation(entry, operation, sets)
+            outcome = yield from self._stage_operation(entry, operation)
         else:
             client_id, request_id = identity
             session = self._sessions.use(client_id, entry.index, entry.time_ms)
@@ -334,7 +336,7 @@ class ApplyGroup:
                 self.retries += 1
                 self.outcomes.append(known)
                 return
-            outcome = yield from self._stage_operation(entry, operation, sets)
+            outcome = yield from self._stage_operation(entry, operation)
             code, results = (outcome.code, b"") if isinstance(outcome, Refusal) else ("", results_of(outcome))
             self._sessions.record(session, request_id, digest, code, results)
         self.outcomes.append(outcome)
@@ -359,9 +361,7 @@ class ApplyGroup:
             )
             raise LocalError(msg)
 
-    def _stage_operation(
-        self, entry: Entry, operation: WriteOperation, sets: Sets | None
-    ) -> Generator[None, None, Applied | Refusal]:
+    def _stage_operation(self, entry: Entry, operation: WriteOperation) -> Generator[None, None, Applied | Refusal]:
         """Decide and stage one operation that is no known retry."""
         if isinstance(operation, Mutation):
             return (yield from self._stage_mutations(entry, (operation,)))
@@ -374,30 +374,7 @@ class ApplyGroup:
                 refusal = yield from self._conflict_check().refusal_in_backlog(operation)
             if refusal is not None:
                 return refusal
-        if sets is not None:
-            return (yield from self._stage_sets(entry, sets))
         return (yield from self._stage_mutations(entry, operation.mutations))
-
-    def _stage_sets(self, entry: Entry, sets: Sets) -> Generator[None, None, Applied]:
-        """Stage the same rows as `_stage_mutations` would."""
-        put, note, version = self._put, self._changes.append, entry.record[_INDEX_AT:_INDEX_END]
-        in_history, suffix = IN_HISTORY + version[1:], version + KIND_SET
-        change = suffix + family_varint(DEFAULT_FAMILY_ID)
-        left = iter(sets.items())
-        while some := list(islice(left, SLICE_WORK)):
-            # One key space after the other: RocksDB inserts a row sooner if it is next to the row before.
-            for (_, key), value in some:
-                put(CURRENT_DEFAULT + key, version + value if len(value) <= INLINE_VALUE_BYTES_MAX else in_history)
-            for (_, key), value in some:
-                sized_key = pack_u32(len(key)) + key
-                put(HISTORY_DEFAULT + sized_key + suffix, value)
-                note(change + sized_key)
-            if len(some) == SLICE_WORK:
-                yield
-        self.mutations += len(sets)
-        self.work += len(sets)
-        self._nets[entry.index] = sets
-        return APPLIED
 
     def _stage_keyless(
         self, entry: Entry, operation: GrantLease | RevokeLease | AccessChange | Fence
@@ -442,7 +419,7 @@ class ApplyGroup:
             yield from self._put_rows(index, version, net)
             family = self.family_of(LOCKS)
             assert family is not None, "its first row has made it"
-            lifetimes.bind(family.current + key, version, Binding(MutationKind.LEASED, index), entry.time_ms)
+            lifetimes.bind([(family.current + key, Binding(MutationKind.LEASED, index))], version, entry.time_ms)
         return refusal
 
     def _change_access(self, entry: Entry, change: AccessChange) -> Refusal | None:
@@ -490,7 +467,7 @@ class ApplyGroup:
         """Why the keys of a commit cannot end as it wants; None if they can."""
         keys = []
         for (name, key), binding in bindings.items():
-            if binding.kind == MutationKind.LEASED:
+            if binding.kind == _LEASED:
                 family = self.family_of(name)
                 keys.append((None if family is None else family.current, key, binding))
         return (yield from self._staged_lifetimes().refusal(keys)) if keys else None
@@ -499,14 +476,24 @@ class ApplyGroup:
         """Note when the keys of a commit end, whose rows are staged."""
         net, bindings = effect.net, effect.bindings
         lifetimes, version = self._staged_lifetimes(), entry.record[_INDEX_AT:_INDEX_END]
-        for position, ((name, key), binding) in enumerate(bindings.items(), 1):
-            family = self.family_of(name)
-            assert family is not None, "its first row has made it"
-            if (name, key) not in net:
-                lifetimes.rebind(family.current + key, binding, entry.time_ms)
-            elif binding.kind and net[name, key] is not None:
-                lifetimes.bind(family.current + key, version, binding, entry.time_ms)
-            if position % SLICE_WORK == 0:
+        left = iter(bindings.items())
+        while some := list(islice(left, SLICE_WORK)):
+            written: list[tuple[bytes, Binding]] = []
+            named, prefix = None, b""
+            for at, binding in some:
+                name, key = at
+                if name != named:
+                    family = self.family_of(name)
+                    assert family is not None, "its first row has made it"
+                    named, prefix = name, family.current
+                if at not in net:
+                    lifetimes.bind(written, version, entry.time_ms)  # a deadline depends on those before it
+                    written = []
+                    lifetimes.rebind(prefix + key, binding, entry.time_ms)
+                elif binding.kind and net[at] is not None:
+                    written.append((prefix + key, binding))
+            lifetimes.bind(written, version, entry.time_ms)
+            if len(some) == SLICE_WORK:
                 yield
         self.work += len(bindings)
 
@@ -628,7 +615,7 @@ class ApplyGroup:
         for position, mutation in enumerate(mutations, 1):
             kind, family, key, value = mutation
             binding = None
-            if kind >= MutationKind.LEASED:
+            if kind >= _LEASED:
                 kind, value, binding = unbound(kind, value)
             if kind == _SET:
                 net[family, key] = value
@@ -708,24 +695,40 @@ class ApplyGroup:
 
     def _put_rows(self, index: Index, version: bytes, net: Net) -> Generator[None, None, None]:
         """Stage the rows of each key's net effect: a value, or None for a delete."""
-        put, note, stored = self._put, self._changes.append, self._catalogue.by_name
-        for position, ((name, key), value) in enumerate(net.items(), 1):
-            family = stored.get(name) or self.new_families.get(name)
-            if family is None:
-                family = self.new_families[name] = self._catalogue.next_entry(len(self.new_families), index)
-            if value is None:
-                row, suffix = TOMBSTONE + version[1:], version + KIND_DELETE
-            else:
-                row = version + value if len(value) <= INLINE_VALUE_BYTES_MAX else IN_HISTORY + version[1:]
-                suffix = version + KIND_SET
-            sized_key = pack_u32(len(key)) + key
-            put(family.current + key, row)
-            put(family.history + sized_key + suffix, value or b"")
-            note(suffix + family.varint + sized_key)  # `layout.change_record`
-            if position % SLICE_WORK == 0:
+        left = iter(net.items())
+        while some := list(islice(left, SLICE_WORK)):
+            self._put_slice(index, version, some)
+            if len(some) == SLICE_WORK:
                 yield
         self.mutations += len(net)
         self._nets[index] = net
+
+    def _put_slice(self, index: Index, version: bytes, some: list[tuple[tuple[bytes, bytes], bytes | None]]) -> None:
+        """Stage one key space after the other: RocksDB inserts a row sooner if it is next to the row before."""
+        put, note = self._put, self._changes.append
+        tombstone, in_history = TOMBSTONE + version[1:], IN_HISTORY + version[1:]
+        as_set, as_delete = version + KIND_SET, version + KIND_DELETE
+        named, current, history, varint = DEFAULT_FAMILY, CURRENT_DEFAULT, HISTORY_DEFAULT, _DEFAULT_VARINT
+        for (name, key), value in some:
+            if name != named:
+                named, (_, _, current, _, history, varint) = name, self._written_family(name, index)
+            if value is None:
+                put(current + key, tombstone)
+            else:
+                put(current + key, version + value if len(value) <= INLINE_VALUE_BYTES_MAX else in_history)
+        for (name, key), value in some:
+            if name != named:
+                named, (_, _, current, _, history, varint) = name, self._written_family(name, index)
+            sized_key, suffix = pack_u32(len(key)) + key, as_delete if value is None else as_set
+            put(history + sized_key + suffix, value or b"")
+            note(suffix + varint + sized_key)  # `layout.change_record`
+
+    def _written_family(self, name: bytes, index: Index) -> FamilyEntry:
+        """The family of this name; the entry that first writes to it creates it."""
+        family = self.family_of(name)
+        if family is None:
+            family = self.new_families[name] = self._catalogue.next_entry(len(self.new_families), index)
+        return family
 
     def family_of(self, name: bytes) -> FamilyEntry | None:
         """The family of this name, created before this group or in it."""

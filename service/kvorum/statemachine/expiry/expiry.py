@@ -25,7 +25,8 @@ from __future__ import annotations
 
 import struct
 from bisect import bisect_right
-from itertools import islice
+from functools import lru_cache
+from itertools import islice, repeat
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -183,8 +184,14 @@ _Ending: TypeAlias = tuple[bytes, bytes]
 
 def unbound(kind: int, value: bytes) -> tuple[int, bytes, Binding]:
     """Kind and value that are written, and what the key ends with (`core.operations.bound`)."""
+    written, binding = _kind_and_binding(kind, value[:BOUND_BYTES])
+    return written, value[BOUND_BYTES:], binding
+
+
+@lru_cache(maxsize=64)  # the keys of a commit mostly end alike
+def _kind_and_binding(kind: int, number: bytes) -> tuple[int, Binding]:
     binding = kind & (MutationKind.LEASED | MutationKind.EXPIRING)
-    return kind - binding, value[BOUND_BYTES:], Binding(binding, int.from_bytes(value[:BOUND_BYTES], "big"))
+    return kind - binding, Binding(binding, int.from_bytes(number, "big"))
 
 
 def binding_of(get: Callable[[bytes], bytes | None], key: bytes, version: bytes) -> Binding | None:
@@ -480,38 +487,57 @@ class StagedLifetimes:
                 yield
         return fresh
 
-    def bind(self, key: bytes, version: bytes, binding: Binding, time_ms: int) -> None:
-        """Have a key, as it lies in `current`, end with a lease or a deadline unless it is written once more."""
-        key = key[1:]
-        if binding.kind == MutationKind.LEASED:
-            row = LEASED_PREFIX + pack_u64(binding.number) + key
-            before = self._rows.get(row)
-            if before is None:
-                lease = self._lease(binding.number)
-                assert lease is not None, "`refusal` has seen it"
-                look = (self._rows.get(LEASE_PREFIX + pack_u64(binding.number)) or b"")[_LEASE.size :]
-                self._put_lease(binding.number, Lease(lease.ttl_ms, lease.keys + 1), look)
-                self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
+    def bind(self, keys: Sequence[tuple[bytes, Binding]], version: bytes, time_ms: int) -> None:
+        """Have different keys, as they lie in `current`, end with a lease or a deadline unless written once more."""
+        timed, rows = [], []
+        for key, (kind, number) in keys:
+            if kind == MutationKind.LEASED:
+                self._bind_to_lease(key[1:], version, number)
             else:
-                self._retire_row(row, before)
-            self._rows.put(row, version)
-            if self.cluster_version >= RESULTS:
-                self._rows.put(*_lease_of(row, version))
-            return
-        if binding.kind == AT_DEADLINE:
-            deadline = pack_u64(binding.number)
-        else:
-            longest = KEY_TTL_MS_MAX if self.cluster_version >= RESULTS else TTL_MS_MAX
-            deadline = pack_u64(self.clock_ms + self._late_ms(time_ms) + min(binding.number, longest))
-        before = self._rows.get(EXPIRES_PREFIX + key)
+                timed.append((key[1:], kind, number))
+                rows.append(EXPIRES_PREFIX + key[1:])
+        if timed:
+            self._bind_to_deadlines(timed, rows, version, time_ms)
+
+    def _bind_to_lease(self, key: bytes, version: bytes, lease_id: Index) -> None:
+        row = LEASED_PREFIX + pack_u64(lease_id) + key
+        before = self._rows.get(row)
         if before is None:
-            self._deadlines += 1
-            self._deadlines_added += 1
+            lease = self._lease(lease_id)
+            assert lease is not None, "`refusal` has seen it"
+            look = (self._rows.get(LEASE_PREFIX + pack_u64(lease_id)) or b"")[_LEASE.size :]
+            self._put_lease(lease_id, Lease(lease.ttl_ms, lease.keys + 1), look)
+            self._add_long_bytes(lease_id, self._counted(len(key) - FAMILY_ID_BYTES))
         else:
-            self._note_replaced(DEADLINE_PREFIX + before + key)
-            self._rows.put(DEADLINE_PREFIX + before + key, None)
-        self._rows.put(EXPIRES_PREFIX + key, deadline)
-        self._rows.put(DEADLINE_PREFIX + deadline + key, version)
+            self._retire_row(row, before)
+        self._rows.put(row, version)
+        if self.cluster_version >= RESULTS:
+            self._rows.put(*_lease_of(row, version))
+
+    def _bind_to_deadlines(
+        self, keys: Sequence[tuple[bytes, int, int]], rows: Sequence[bytes], version: bytes, time_ms: int
+    ) -> None:
+        """Each key comes with the kind and number of its binding; ``rows`` are their rows "expires"."""
+        longest = KEY_TTL_MS_MAX if self.cluster_version >= RESULTS else TTL_MS_MAX
+        deadlines, deadline_rows = [], []
+        start_ms, is_start_fixed = 0, False
+        for (key, kind, number), before in zip(keys, self._rows.get_many(rows), strict=True):
+            if kind == AT_DEADLINE:
+                deadline = pack_u64(number)
+            else:
+                if not is_start_fixed:  # `_late_ms` has other rules until the store has a deadline
+                    start_ms, is_start_fixed = self.clock_ms + self._late_ms(time_ms), self._deadlines > 0
+                deadline = pack_u64(start_ms + (number if number < longest else longest))  # noqa: FURB136 - quicker
+            if before is None:
+                self._deadlines += 1
+                self._deadlines_added += 1
+            else:
+                self._note_replaced(DEADLINE_PREFIX + before + key)
+                self._rows.put(DEADLINE_PREFIX + before + key, None)
+            deadlines.append(deadline)
+            deadline_rows.append(DEADLINE_PREFIX + deadline + key)
+        self._rows.put_many(zip(rows, deadlines, strict=True))
+        self._rows.put_many(zip(deadline_rows, repeat(version)))
 
     def _note_replaced(self, row: bytes) -> None:
         """The row of a deadline is about to go without ending its key: readers of a backlog may still ask for it."""
@@ -535,7 +561,7 @@ class StagedLifetimes:
             self._add_long_bytes(number, -self._counted(len(key) - 1 - FAMILY_ID_BYTES))
             self._drop_row(LEASED_PREFIX + pack_u64(number) + key[1:], version)
         if binding.kind:
-            self.bind(key, version, binding, time_ms)
+            self.bind([(key, binding)], version, time_ms)
         elif kind == AT_DEADLINE:
             self._rows.put(DEADLINE_PREFIX + pack_u64(number) + key[1:], None)
             self._rows.put(EXPIRES_PREFIX + key[1:], None)

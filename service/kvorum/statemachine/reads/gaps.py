@@ -29,6 +29,7 @@ from kvorum.statemachine.rows.layout import (
     ROW_HEAD_BYTES,
     changes_key,
     current_prefix,
+    pack_u64,
     read_changes,
     row_version,
     unpack_clear,
@@ -71,7 +72,7 @@ DELETED_BYTES_MAX: Final = 4 * 1024 * 1024
 """Memory of the latest deletes, some 20,000. A reader from before them steps over every tombstone."""
 
 KEY_OVERHEAD_BYTES: Final = 64
-DELETE_OVERHEAD_BYTES: Final = 160
+DELETE_OVERHEAD_BYTES: Final = 150
 
 _SET: Final = KIND_SET[0]
 _CLEAR: Final = KIND_CLEAR[0]
@@ -91,7 +92,8 @@ class Gaps:
         """At least the memory of both."""
         self._pending: list[bytes] = []
         self._pending_bytes = 0
-        self._deleted: deque[tuple[Index, bytes]] = deque()
+        self._deleted: deque[bytes] = deque()
+        """Change records of the latest deletes. Each begins with its version, so they compare as those do."""
         self._deleted_bytes = 0
         self._deleted_above = last_commit_version
         """No delete above this version is missing."""
@@ -146,14 +148,17 @@ class Gaps:
             self._keep_bounded()
 
     def _take_deletes(self, records: Sequence[bytes]) -> None:
-        versions, keys, _ = read_changes(b"".join(records))
-        self._deleted += zip(versions, keys, strict=True)
-        self._deleted_bytes += sum(map(len, keys)) + DELETE_OVERHEAD_BYTES * len(keys)
-        while self._deleted_bytes > DELETED_BYTES_MAX:
-            self._deleted_above, key = self._deleted.popleft()
-            self._deleted_bytes -= len(key) + DELETE_OVERHEAD_BYTES
-        self._leads += keys[self._next_lead :: LEAD_SPACING]
-        self._next_lead = (self._next_lead - len(keys)) % LEAD_SPACING
+        deleted = self._deleted
+        deleted += records
+        size, forgotten = self._deleted_bytes + sum(map(len, records)) + DELETE_OVERHEAD_BYTES * len(records), b""
+        while size > DELETED_BYTES_MAX:
+            forgotten = deleted.popleft()
+            size -= len(forgotten) + DELETE_OVERHEAD_BYTES
+        self._deleted_bytes = size
+        if forgotten:
+            self._deleted_above = row_version(forgotten)
+        self._leads += _keys_of(records[self._next_lead :: LEAD_SPACING])
+        self._next_lead = (self._next_lead - len(records)) % LEAD_SPACING
 
     def _add(self, low: bytes, high: bytes, *samples: Sequence[bytes]) -> None:
         """No key of a range has a value; each sample has ascending keys of it between which there is no mark yet."""
@@ -302,13 +307,13 @@ class Gaps:
 
     def _add_deleted(self, keys: list[bytes], above: Index, begin: bytes, end: bytes) -> Index:
         """Add the keys of a range that were deleted above a version; returns the version up to which that goes."""
-        if not self._deleted or self._deleted[-1][0] <= above:
+        if not self._deleted or (newest := row_version(self._deleted[-1])) <= above:
             return above
-        latest = takewhile(lambda delete: delete[0] > above, reversed(self._deleted))
-        if found := [key for _, key in latest if begin <= key < end]:
+        latest = list(takewhile(pack_u64(above + 1).__le__, reversed(self._deleted)))
+        if found := [key for key in _keys_of(latest) if begin <= key < end]:
             keys += found
             keys.sort()
-        return self._deleted[-1][0]
+        return newest
 
     def _first_part(self, begin: bytes, end: bytes, needed: Sequence[bytes]) -> tuple[bytes, bytes]:
         """The first part of a range that has to be read: up to the next gap, or a needed key in one."""

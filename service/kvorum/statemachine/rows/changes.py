@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from bisect import bisect_left
+from itertools import accumulate
 from typing import TYPE_CHECKING
 
 from kvorum.statemachine.rows.layout import CHANGES_ROW_BYTES_MAX, changes_key
@@ -22,13 +24,10 @@ def put_changes(put: Callable[[bytes, bytes], None], changes: Sequence[bytes]) -
         put(changes_key(int.from_bytes(changes[-1][:8], "big")), joined)
         return [joined]
     rows: list[bytes] = []
-    row: list[bytes] = []
-    row_bytes = part = 0
-    for position, record in enumerate(changes, 1):
-        row.append(record)
-        row_bytes += len(record)
-        if row_bytes >= CHANGES_ROW_BYTES_MAX or position == len(changes):
-            rows.append(b"".join(row))
-            put(changes_key(int.from_bytes(record[:8], "big"), part), rows[-1])
-            row, row_bytes, part = [], 0, part + 1
+    ends, start = list(accumulate(map(len, changes))), 0
+    while start < len(joined):
+        last = bisect_left(ends, min(start + CHANGES_ROW_BYTES_MAX, len(joined)))
+        row, start = joined[start : ends[last]], ends[last]
+        put(changes_key(int.from_bytes(changes[last][:8], "big"), len(rows)), row)
+        rows.append(row)
     return rows

@@ -7,7 +7,7 @@ from itertools import islice
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Sequence
 
     from kvorum.core.ports import View, WriteBatch
 
@@ -31,9 +31,17 @@ class StagedRows:
             return self._changed[key]
         return self._view.get(key)
 
+    def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Values of many rows, in their order."""
+        return list(map(self._changed.get, keys, self._view.multi_get(keys)))
+
     def put(self, key: bytes, value: bytes | None) -> None:
         """Set a row, or remove it."""
         self._changed[key] = value
+
+    def put_many(self, rows: Iterable[tuple[bytes, bytes]]) -> None:
+        """Set many rows."""
+        self._changed.update(rows)
 
     def remove(self, keys: Iterable[bytes]) -> None:
         """Remove many rows."""
