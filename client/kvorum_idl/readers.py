@@ -12,10 +12,10 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+from kvorum_idl.strings import BULK_MIN, read_alike
 
-    from kvorum_idl.strings import StringStructs
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Iterator, Mapping
 
 APPENDED_FROM: Final = 20
 """Field ids of requests from here on are kvorum's own; a client of the predecessor never sends one."""
@@ -42,7 +42,7 @@ def reader(
     names: Mapping[str, object] | None = None,
     *,
     raw: bool = False,
-    bulk: Mapping[str, StringStructs] | None = None,
+    bulk: Collection[str] = (),
 ) -> Reader:
     """
     Generate the reader of a method's calls or replies.
@@ -54,11 +54,11 @@ def reader(
             use each field as ``{field}``, and ``{appended}``: whether one from `APPENDED_FROM` on was sent.
         names: What else the expressions use.
         raw: Leave strings as bytes, which are empty if absent.
-        bulk: By the name of a struct, a quicker reader for the beginning of its lists.
+        bulk: The names of structs whose lists begin with `read_alike`, which leaves strings as bytes.
     """
     ((field_id, (_, _, content, _)),) = envelope.thrift_spec.items()
     start = struct.pack(">HHI", 0x8001, 1 if field_id else 2, len(method)) + method.encode()
-    source = _Source(result, bulk or {}, raw=raw)
+    source = _Source(result, bulk, raw=raw)
     lines = [
         f"start, seqid, head = {source.unpack(f'{len(start)}s4s3s')}",
         f"if start != {start!r} or head != {_head(_STRUCT, field_id)!r}: return None",
@@ -66,11 +66,17 @@ def reader(
         *source.struct(content, "made", b"\0\0"),
         "return at, seqid, made",
     ]
-    text = ["def read(data, at, items_max=1):", " try:", *_indented(_indented(lines)), " except errors: return None"]
-    scope: dict[str, Any] = {**(names or {}), **source.names, "errors": (struct.error, UnicodeDecodeError)}
-    exec(compile("\n".join(text), f"<reader of {method}>", "exec"), scope)  # noqa: S102 - made of the IDL alone
-    made: Reader = scope["read"]
+    made: Reader = source.compiled(method, "data, at, items_max=1", lines, names or {})
     return made
+
+
+def elements_reader(
+    kind: Any, result: Callable[[str, list[str]], str], names: Mapping[str, object], *, bulk: Collection[str]
+) -> Callable[[bytes, int, int], tuple[list[Any], int] | None]:
+    """Generate a raw reader of so many structs of a list from ``data[at]`` on. It gives them, and where they end."""
+    source = _Source(result, bulk, raw=True)
+    lines = [*source.elements(_STRUCT, [kind], "made"), "return made, at"]
+    return source.compiled(kind.__name__, "data, at, size", lines, names)
 
 
 def _head(kind: int, field_id: int) -> bytes:
@@ -88,13 +94,18 @@ def _indented(lines: Iterator[str] | list[str]) -> list[str]:
 class _Source:
     """Lines that read at ``data[at]`` and move on. A slice past the end is noticed by whatever is read after it."""
 
-    def __init__(
-        self, result: Callable[[str, list[str]], str], bulk: Mapping[str, StringStructs], *, raw: bool
-    ) -> None:
+    def __init__(self, result: Callable[[str, list[str]], str], bulk: Collection[str], *, raw: bool) -> None:
         self._bulk = bulk
         self._result = result
         self._raw = raw
-        self.names: dict[str, object] = {}
+        self.names: dict[str, object] = {"read_alike": read_alike, "errors": (struct.error, UnicodeDecodeError)}
+
+    def compiled(self, name: str, parameters: str, lines: list[str], names: Mapping[str, object]) -> Callable[..., Any]:
+        text = [f"def read({parameters}):", " try:", *_indented(_indented(lines)), " except errors: return None"]
+        scope: dict[str, Any] = {**names, **self.names}
+        exec(compile("\n".join(text), f"<reader of {name}>", "exec"), scope)  # noqa: S102 - made of the IDL alone
+        made: Callable[..., Any] = scope["read"]
+        return made
 
     def unpack(self, layout: str) -> str:
         name = "unpack_" + layout.replace("?", "bool")
@@ -146,17 +157,21 @@ class _Source:
         if kind == _STRUCT:
             yield from self.struct(inner[0], target)
         elif kind == _LIST:
-            yield from self._elements(inner, target)
+            yield from self._list(inner, target)
 
-    def _elements(self, inner: list[Any], target: str) -> Iterator[str]:
+    def _list(self, inner: list[Any], target: str) -> Iterator[str]:
         """Read a list, after its head."""
         element, *of_element = inner[0] if isinstance(inner[0], tuple) else inner
         yield f"if element != {_wire_type(element)} or size > items_max: return None"
-        if element == _STRUCT and (name := of_element[0].__name__) in self._bulk:
-            self.names[f"read_{name}"] = self._bulk[name].read
-            yield f"{target}, at = read_{name}(data, at, size)"
-            yield f"size -= len({target})"
-        else:
-            yield f"{target} = []"
+        yield from self.elements(element, of_element, target)
+
+    def elements(self, kind: int, inner: list[Any], target: str) -> Iterator[str]:
+        """Read ``size`` elements of a list."""
+        one = [*self._value(kind, inner, f"{target}_")]
+        yield f"{target} = []"
+        if kind == _STRUCT and inner[0].__name__ in self._bulk:
+            alike = f"{target}, at = read_alike({target}_, data, begin, at, count)"
+            yield f"if size >= {BULK_MIN}:"
+            yield from _indented(["begin, count = at, size", *one, alike, f"size = count - len({target})"])
         yield "for _ in range(size):"
-        yield from _indented([*self._value(element, of_element, f"{target}_"), f"{target}.append({target}_)"])
+        yield from _indented([*one, f"{target}.append({target}_)"])

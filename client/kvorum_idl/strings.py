@@ -29,13 +29,13 @@ class Heads(dict[bytes, int]):
     """The length that a head announces. A head is a fixed prefix, and then a big-endian length."""
 
     def __init__(self, prefix: bytes, length_bytes: int = _LENGTH_BYTES) -> None:
-        self._prefix = prefix
+        self.prefix = prefix
         self.width = len(prefix) + length_bytes
 
     def __missing__(self, head: bytes) -> int:
-        if len(head) != self.width or not head.startswith(self._prefix):
+        if len(head) != self.width or not head.startswith(self.prefix):
             raise OtherFormError
-        length = int.from_bytes(head[len(self._prefix) :])
+        length = int.from_bytes(head[len(self.prefix) :])
         if length <= _CACHED_LENGTH_MAX:
             self[head] = length
         return length
@@ -49,35 +49,38 @@ class Heads(dict[bytes, int]):
         return map(read, self.lengths(read, count))
 
 
-class StringStructs:
+_FIELDS: Final = [Heads(b"\x0b" + field_id.to_bytes(2)) for field_id in (1, 2, 3)]
+"""Of the strings that a Thrift struct may begin with."""
+
+
+def read_alike(first: tuple[Any, ...], data: bytes, begin: int, end: int, count: int) -> tuple[list[Any], int]:
     """
-    Reads those structs of a Thrift list that have strings in their first fields, and no other field.
+    Read on in a Thrift list while its structs differ from the first one only in the strings that they begin with.
 
     Args:
-        made: The named tuple that a struct becomes.
-        strings: How many strings a struct has. Their field ids count from 1.
-        rest: The values of the tuple's other fields.
+        first: The named tuple that ``data[begin:end]`` was read as. Its fields have the ids 1, 2 and so on.
+        data: The message.
+        begin: Where the first struct begins.
+        end: Where it ends.
+        count: How many structs to read at most, with the first one.
+
+    Returns:
+        The structs, with the first one, and where they end.
     """
-
-    def __init__(self, made: type[tuple[Any, ...]], strings: int, *rest: object) -> None:
-        self._made, self._rest = made, rest
-        self._fields = [Heads(b"\x0b" + field_id.to_bytes(2)) for field_id in range(1, strings + 1)]
-        self._stop = Heads(b"\0", 0)
-        self._overhead = sum(heads.width for heads in (*self._fields, self._stop))
-
-    def read(self, data: bytes, at: int, count: int) -> tuple[list[Any], int]:
-        """At most ``count`` structs from ``data[at]`` on, up to the first one of another form; and where they end."""
-        found: list[Any] = []
-        if count < BULK_MIN:
-            return found, at
-        stream = BytesIO(data)
-        stream.seek(at)
-        columns = [heads.strings(stream.read, count) for heads in self._fields]
-        structs = zip(*columns, *map(repeat, self._rest), strict=False)
-        ended = compress(structs, map(not_, self._stop.lengths(stream.read, count)))
-        try:
-            found.extend(map(tuple.__new__, repeat(self._made), ended))
-        except OtherFormError:
-            strings = chain.from_iterable(struct[: len(columns)] for struct in found)
-            return found, at + len(found) * self._overhead + sum(map(len, strings))
-        return found, stream.tell()
+    stream = BytesIO(data)
+    stream.seek(begin)
+    fields: list[Heads] = []
+    while len(fields) < len(_FIELDS) and data.startswith((heads := _FIELDS[len(fields)]).prefix, stream.tell()):
+        next(heads.strings(stream.read, 1))
+        fields.append(heads)
+    tail = Heads(stream.read(end - stream.tell()), 0)
+    columns = [heads.strings(stream.read, count - 1) for heads in fields]
+    structs = zip(*columns, *map(repeat, first[len(fields) :]), strict=False)
+    ended = compress(structs, map(not_, tail.lengths(stream.read, count - 1)))
+    found = [first]
+    try:
+        found.extend(map(tuple.__new__, repeat(type(first)), ended))
+    except OtherFormError:
+        strings = chain.from_iterable(struct[: len(fields)] for struct in found)
+        return found, begin + len(found) * sum(heads.width for heads in (*fields, tail)) + sum(map(len, strings))
+    return found, stream.tell()

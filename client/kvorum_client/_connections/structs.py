@@ -13,11 +13,9 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError, NotOfferedError, ProtocolViolationError
 from kvorum_client.results import KeyValue
 from kvorum_idl.readers import reader
-from kvorum_idl.strings import StringStructs
 
 _ENCODER_BYTES: Final = 4096
 _ENCODER_BYTES_KEPT: Final = 1024 * 1024
-_BULK: Final = {"KeyValue": StringStructs(KeyValue, 2)}
 
 
 class Codec:
@@ -32,7 +30,7 @@ class Codec:
         self._request: Any = self._arguments.thrift_spec[1][2]
         self._result: Any = getattr(service, name + "_result")
         names = {"idl": kvorum_idl.load(), "new": tuple.__new__, "Pair": KeyValue}
-        self._read = reader(name, self._result, _made, names, bulk=_BULK)
+        self._read = reader(name, self._result, _made, names, bulk=["KeyValue"])
 
     def request(self, fields: dict[str, object]) -> Any:
         """Build the request struct."""

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from kvorum.core.cluster_version import EXACT
 from kvorum.core.codec import STEP_ITEMS, encode_commit
-from kvorum.core.errors import ErrorCode
+from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.operations import (
     APPLIED,
     ATOMIC_KINDS,
-    DEFAULT_FAMILY,
     INCREMENT_KINDS,
     AtomicCommit,
     KeyRange,
@@ -250,15 +250,16 @@ def _take_plain(operations: Sequence[Request], settings: ThriftSettings) -> Step
     for i, operation in enumerate(operations):
         name, key, value, family, lease_id, ttl_ms = operation
         made = None
-        if not family and lease_id is None and ttl_ms is None and 0 < len(key) <= key_max:
-            if name == SET and value is not None and len(value) <= value_max:
-                made = _new(Mutation, (MutationKind.SET, DEFAULT_FAMILY, key, value))
-                total += len(key) + len(value)
-            elif name == DELETE:
-                made = _new(Mutation, (MutationKind.DELETE, DEFAULT_FAMILY, key, b""))
-                total += len(key)
-            elif name == INCREMENT and value is not None and len(value) == COUNTER_BYTES <= value_max:
-                made = _new(Mutation, (MutationKind.INCREMENT, DEFAULT_FAMILY, key, value))
+        if name == DELETE:
+            value = b""
+        is_plain = value is not None and (name in (SET, DELETE) or (name == INCREMENT and len(value) == COUNTER_BYTES))
+        if is_plain and 0 < len(key) <= key_max and len(value) <= value_max:
+            try:
+                kind, family, _, binding = _pattern(name, family, lease_id, ttl_ms)
+            except RequestRefusedError:
+                pass  # the checks refuse it in the contract's order
+            else:
+                made = _new(Mutation, (kind, family, key, binding + value))
                 total += len(key) + len(value)
         mutations.append(made)
         if made is None:
@@ -266,6 +267,12 @@ def _take_plain(operations: Sequence[Request], settings: ThriftSettings) -> Step
         if i % STEP_ITEMS == _LAST:
             yield
     return mutations, others, total
+
+
+@lru_cache(maxsize=256)  # a refusal is not kept, so all arguments are short
+def _pattern(name: bytes, family: bytes, lease_id: int | None, ttl_ms: int | None) -> Mutation:
+    """The mutation of an operation without its key and its value, which many operations have in common."""
+    return bind_checked(Mutation(_KINDS[name], checked_family(family), b""), lease_id, ttl_ms)
 
 
 def _each(work: Callable[[int, Request], T], items: Iterable[tuple[int, Request]]) -> Steps[tuple[T, ...]]:

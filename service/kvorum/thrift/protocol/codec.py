@@ -19,7 +19,7 @@ import kvorum_idl
 from kvorum.core.codec import STEP_ITEMS
 from kvorum.core.errors import LocalError
 from kvorum.thrift.protocol.scanner import BOOL, LIST, STRING, ListRule, ListRules
-from kvorum_idl.strings import StringStructs
+from kvorum_idl.readers import elements_reader
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping
@@ -63,13 +63,13 @@ class LongList:
     def read(self) -> Generator[None, None, list[Request]]:
         """Decode it; yields where others may be served."""
         found: list[Request] = []
-        at, bulk = 0, BULK_READERS.get(self._kind.__name__)
-        while bulk is not None:
-            structs, at = bulk.read(self._data, at, min(STEP_ITEMS, self.count - len(found)))
+        at, read = 0, _elements_reader(self._kind)
+        while (left := self.count - len(found)) and (step := read(self._data, at, min(STEP_ITEMS, left))):
+            structs, at = step
             found += structs
-            if len(structs) < STEP_ITEMS:
-                break
-            yield
+            if left >= STEP_ITEMS:
+                yield
+        # What the generated reader has left has an unusual form.
         reader = _binary_protocol(TCyMemoryBuffer(self._data[at:]), decode_response=False)
         for start in range(len(found), self.count, STEP_ITEMS):
             elements = [self._kind() for _ in range(min(STEP_ITEMS, self.count - start))]
@@ -119,8 +119,16 @@ def tuple_type(kind: Any) -> Any:
     return made
 
 
-BULK_READERS: Final = {"Operation": StringStructs(tuple_type(kvorum_idl.load().Operation), 3, b"", None, None)}
-"""Most operations of a large commit have a type, a key and a value, and no family, lease or time to live."""
+BULK_STRUCTS: Final = ("Operation",)
+"""Most operations of a large commit have the same family, lease and time to live."""
+
+
+@cache
+def _elements_reader(kind: Any) -> Callable[[bytes, int, int], tuple[list[Request], int] | None]:
+    def made(_: str, fields: list[str]) -> str:
+        return f"new(Element, ({''.join(f'{{{field}}}, ' for field in fields)}))"
+
+    return elements_reader(kind, made, {"new": tuple.__new__, "Element": tuple_type(kind)}, bulk=BULK_STRUCTS)
 
 
 def list_rules(method: str, limits: Mapping[str, int]) -> ListRules:

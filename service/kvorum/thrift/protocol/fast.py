@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from functools import cache
 
-from kvorum.thrift.protocol.codec import ARGUMENTS, BULK_READERS, REQUESTS, tuple_type
+from kvorum.thrift.protocol.codec import ARGUMENTS, BULK_STRUCTS, REQUESTS, tuple_type
 from kvorum_idl.readers import Reader, reader
 
 
@@ -25,4 +25,4 @@ def request_reader(method: str) -> Reader:
         values = "".join(f"{{{field}}}, " for field in types[name]._fields)
         return f"({values})" if method in ("get", "setKey") else f"new({name}, ({values}))"
 
-    return reader(method, ARGUMENTS[method], made, {"new": tuple.__new__, **types}, raw=True, bulk=BULK_READERS)
+    return reader(method, ARGUMENTS[method], made, {"new": tuple.__new__, **types}, raw=True, bulk=BULK_STRUCTS)
