@@ -94,6 +94,11 @@ class Scopes:
         with self._mutex:
             self.log_of(given).operations.append(operation)
 
+    def write_all(self, operations: list[Any], given: Scope | None) -> None:
+        """Add several writes of the calling code."""
+        with self._mutex:
+            (self.log_of(given) if self.stack else self.log).operations.extend(operations)
+
     def overlay(self, given: Scope | None) -> Overlay:
         """The writes that the calling code sees."""
         with self._mutex:

@@ -487,6 +487,20 @@ class Transaction:
         self._must_be_open()
         self.scopes.write(struct_type("Operation")("set", key, value), self.given)
 
+    def _write_all(
+        self,
+        kind: Literal["set", "delete"],
+        pairs: Iterable[tuple[bytes, bytes | None]],
+        *,
+        lease: int | None = None,
+        ttl_s: float | None = None,
+    ) -> None:
+        """Do `set` or `delete` for keys and values that need no check. The options are checked once."""
+        self._must_be_open()
+        made, ends = struct_type("Operation"), binding(lease, ttl_s)
+        lease_id, ttl_ms = ends.get("lease_id"), ends.get("ttl_ms")
+        self.scopes.write_all([made(kind, key, value, None, lease_id, ttl_ms) for key, value in pairs], self.given)
+
     def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
         """Make a key expire ``ttl_s`` seconds after the commit, or never if that is None. Ignores a missing key."""
         self._must_be_open()

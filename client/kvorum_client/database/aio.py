@@ -15,7 +15,7 @@ from kvorum_client.database.locks.aio import AsyncLease, AsyncLock
 from kvorum_client.database.opening.embedded import embedded_client
 from kvorum_client.database.opening.owned import OwnedClient
 from kvorum_client.database.opening.url import parse
-from kvorum_client.database.transactions.aio import AsyncTransaction, _set_all
+from kvorum_client.database.transactions.aio import AsyncTransaction, _delete_all, _set_all
 from kvorum_client.database.transactions.pending import must_have_begun
 from kvorum_client.database.values.codecs import (
     as_codec,
@@ -303,8 +303,7 @@ class AsyncDatabase:
     async def delete_many(self, keys: Iterable[Key]) -> None:
         """Atomically delete several keys."""
         async with self.client.transaction() as transaction:
-            for key in keys_of(keys):
-                transaction.delete(self.space.pack(key))
+            _delete_all(transaction, self.space, keys)
 
     async def remove_many(self, keys: Iterable[Key]) -> int:
         """Atomically delete several keys, and return how many of them existed."""

@@ -187,8 +187,7 @@ class AsyncTransaction(AsyncReadTransaction):
 
     def delete_many(self, keys: Iterable[Key]) -> None:
         """Delete several keys at the commit."""
-        for packed in [*map(self.space.pack, keys_of(keys))]:
-            self.client.delete(packed)
+        _delete_all(self.client, self.space, keys)
 
     def expire(self, key: Key, ttl: Seconds) -> None:
         """Make a key expire ``ttl`` seconds after the commit, if the key exists then."""
@@ -223,10 +222,12 @@ class AsyncTransaction(AsyncReadTransaction):
         self.client.cancel()
 
 
+def _delete_all(transaction: ClientTransaction, space: Subspace, keys: Iterable[Key]) -> None:
+    """Delete keys; none, if one cannot be packed."""
+    pairs = [(space.pack(key), None) for key in keys_of(keys)]
+    transaction._write_all("delete", pairs)  # noqa: SLF001 - packed here
+
+
 def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
     """Write encoded pairs; ``ends`` is what `lifetime` gives."""
-    for packed, encoded in pairs:
-        if ends:
-            transaction.set(packed, encoded, **ends)
-        else:
-            transaction._set_plain(packed, encoded)  # noqa: SLF001 - encoded here
+    transaction._write_all("set", pairs, **ends)  # noqa: SLF001 - encoded here
