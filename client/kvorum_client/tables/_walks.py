@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from abc import ABC, abstractmethod
+from bisect import bisect_left
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
@@ -74,6 +75,8 @@ class Walk(ABC):
         self._progress = place.walks + name
         self._tried: tuple[bytes, int] | None = None
         """Where the last attempt began, and how many records it took."""
+        self._ahead: list[bytes] = []
+        """The keys of the next records, which take about a mebibyte together."""
 
     async def run(self) -> None:
         """Go on until this process or another one has reached the end."""
@@ -99,12 +102,14 @@ class Walk(ABC):
         return False
 
     async def _limit(self, definition: Definition, begin: bytes, end: bytes) -> int:
-        """As many records as one page of sizes covers, which is about a mebibyte. Half as many after a conflict."""
+        """How many records to read, so that large ones do not fill the memory. Half as many after a conflict."""
         if self._tried and self._tried[0] == begin:
             limit = self._tried[1] // 2
         else:
-            keys, _, _ = await Inspector(self._db.client).sized_keys(begin, end)
-            limit = min(len(keys), BATCH_RECORDS, BATCH_WRITES // (1 + 2 * len(definition.indexes)))
+            del self._ahead[: bisect_left(self._ahead, begin)]
+            if not self._ahead:
+                self._ahead, _, _ = await Inspector(self._db.client).sized_keys(begin, end)
+            limit = min(len(self._ahead), BATCH_RECORDS, BATCH_WRITES // (1 + 2 * len(definition.indexes)))
         self._tried = begin, max(limit, 1)
         return self._tried[1]
 
