@@ -87,10 +87,7 @@ class AsyncCommits:
         loop = asyncio.get_running_loop()
         end = None if wait_s is None else loop.time() + wait_s
         while not self._closed and not self._reader.steps:
-            reading = self._reading
-            if reading is None or reading.get_loop().is_closed():
-                reading = self._reading = asyncio.create_task(self._reader.read())
-                reading.add_done_callback(look_at)
+            reading = self._read()
             if not reading.done():
                 await asyncio.wait((reading,), timeout=None if end is None else end - loop.time())
             if not reading.done():
@@ -101,6 +98,13 @@ class AsyncCommits:
             if not reading.cancelled():
                 reading.result()
         return not self._closed
+
+    def _read(self) -> asyncio.Task[None]:
+        """The read whose outcome nobody has seen yet, or else a new one."""
+        if self._reading is None or self._reading.get_loop().is_closed():
+            self._reading = asyncio.create_task(self._reader.read())
+            self._reading.add_done_callback(look_at)
+        return self._reading
 
     def _take(self) -> Commit:
         """Safety: a step stays until it is decoded, because the copy would be wrong without it."""

@@ -85,6 +85,15 @@ async def watch(db, other):
     return wait, lambda: other.set("key", 1)
 
 
+async def commits(db, other):
+    async def wait():
+        async with db.commits("key") as feed:
+            while not (await anext(feed)).changes:
+                pass
+
+    return wait, lambda: other.set("key", 1)
+
+
 async def take(db, other):
     return kvorum.AsyncQueue(db, "q").take, lambda: kvorum.AsyncQueue(other, "q").put(1)
 
@@ -144,7 +153,7 @@ async def result(db, other):
     return job.aresult, end
 
 
-CASES = [lock, semaphore, campaign, observe, watch, take, work, schedule, subscription, worker, result]
+CASES = [lock, semaphore, campaign, observe, watch, commits, take, work, schedule, subscription, worker, result]
 RAISES = {
     (observe, "start"): kvorum.UnavailableError,
     (watch, "start"): kvorum.UnavailableError,
