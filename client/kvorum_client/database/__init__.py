@@ -19,9 +19,10 @@ from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncT
 from kvorum_client.database.transactions.blocking import ReadTransaction, Transaction
 from kvorum_client.database.values.codecs import Codec
 from kvorum_client.database.watches.blocking_changes import Changes
+from kvorum_client.database.watches.blocking_commits import Commits
 from kvorum_client.database.watches.blocking_mirror import Mirror
 from kvorum_client.database.watches.changes import AsyncChanges, Change
-from kvorum_client.database.watches.commits import AsyncCommits, Commit, Commits
+from kvorum_client.database.watches.commits import AsyncCommits, Commit
 from kvorum_client.database.watches.mirror import AsyncMirror
 from kvorum_client.database.watches.mirror_snapshot import MirrorSnapshot
 from kvorum_client.errors import (

@@ -21,8 +21,8 @@ from kvorum_client.database.values.codecs import decode_keys, decode_page, decod
 from kvorum_client.database.values.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.values.swap import Swap
 from kvorum_client.database.watches.blocking_changes import Changes
+from kvorum_client.database.watches.blocking_commits import Commits
 from kvorum_client.database.watches.blocking_mirror import Mirror
-from kvorum_client.database.watches.commits import Commits
 from kvorum_client.database.watches.mirror import MIRROR_BYTES
 from kvorum_client.errors import ConflictError, KvorumError
 
