@@ -28,6 +28,7 @@ LINE_CHARACTERS_MAX: Final = 32 * 1024 * 1024
 TTL_S_MAX: Final = 3660 * 86_400
 
 _JSON: Final = JsonCodec()
+_parse: Final = json.JSONDecoder().raw_decode
 _DIGITS_AS_ZEROS: Final = bytes.maketrans(b"123456789", b"0" * 9)
 _LONG_NUMBER: Final = b"0" * 16
 _KEYS: Final = frozenset({"key", "key_base64"})
@@ -267,11 +268,13 @@ def _read_by(codec: Codec, value: bytes) -> Any:
 
 def _object(line: str) -> dict[str, Any]:
     try:
-        fields = json.loads(line)
+        fields, end = _parse(line)
     except RecursionError:
         _refuse("it is nested too deeply")
     except json.JSONDecodeError as problem:
         _refuse(f"it is no JSON object on one line: {problem.msg}, at {line[problem.pos :][:20]!a}")
+    if end < len(line):
+        _refuse(f"it is no JSON object on one line: Extra data, at {line[end:].lstrip()[:20]!a}")
     if not isinstance(fields, dict):
         _refuse('it is no JSON object such as {"key": "name", "value": 1}')
     return fields
