@@ -10,26 +10,26 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, TypeVar
 
 import typer
 
 from kvorum.backup.folders import Directory
 from kvorum.cli.declare import command
 from kvorum.cli.notation import show_key
-from kvorum.cli.output import client_errors, fail, note, usage_error
+from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
 from kvorum.cli.snapshots import At, AtVersion, Identities, NoArchive, found, moment_of, reading
 from kvorum.cli.subspaces import SUBSPACE_HELP, path_of, show_path
 from kvorum.cli.target import Target, target_from, url_option
+from kvorum.cli.transfers import PIPE, URL_HELP, opened, span_of
 from kvorum.config.moment import show_time
-from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.export.lines import LineError, Reader, first_line, last_line, line_of
 from kvorum_client import TransactionTooOldError
 from kvorum_client._api.past import Past, Row
-from kvorum_client.subspace import BEHIND_ALL, Subspace
+from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterable, Iterator
@@ -39,8 +39,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-PIPE: Final = "-"
-URL_HELP: Final = "The database, as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
 FromBackup = Annotated[
     str | None,
     typer.Option(
@@ -114,24 +112,6 @@ def export(
         work.list_versions(target)
     else:
         work.from_url(target, version, changes_since)
-
-
-def span_of(space: Subspace) -> tuple[bytes, bytes]:
-    """All keys of a subspace; without a prefix also those that are no tuples."""
-    return space.prefix, space.prefix + BEHIND_ALL if space.prefix else b"\xff" * KEY_BYTES_MAX
-
-
-@contextlib.contextmanager
-def opened(target: Target, subspace: str) -> Iterator[tuple[asyncio.Runner, AsyncDatabase, str]]:
-    """What runs calls, the database of the URL, and its whole subspace; a client's error ends the command."""
-    assert target.address is not None
-    path = (*target.address.path, *path_of(subspace))
-    with client_errors(), asyncio.Runner() as runner:
-        db = target.database(own=False, path=path)
-        try:
-            yield runner, db, show_path(path)
-        finally:
-            runner.run(db.close())
 
 
 def _steps(runner: asyncio.Runner, items: AsyncIterator[T]) -> Iterator[T]:

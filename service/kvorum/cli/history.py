@@ -15,7 +15,6 @@ import typer
 
 from kvorum.backup.source import find_spans
 from kvorum.cli.declare import command
-from kvorum.cli.exports import span_of
 from kvorum.cli.notation import read_key, show_key
 from kvorum.cli.output import note, usage_error
 from kvorum.cli.snapshot_output import note_gap, one_line_if_it_fails
@@ -24,6 +23,7 @@ from kvorum.cli.snapshots import TIMES, Identities, reading, time_of
 from kvorum.cli.subspaces import path_of
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.cli.text import for_terminal
+from kvorum.cli.transfers import span_of
 from kvorum.config.moment import is_end, show_time
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.export.lines import line_of

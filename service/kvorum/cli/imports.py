@@ -14,11 +14,11 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.exports import PIPE, URL_HELP, opened, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.subspaces import HERE, SUBSPACE_HELP, path_of, show_path
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
+from kvorum.cli.transfers import PIPE, URL_HELP, opened, span_of
 from kvorum.config.text import is_unexpanded
 from kvorum.export.batches import Batch, Spool, batches_of
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader

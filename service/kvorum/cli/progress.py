@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from contextlib import contextmanager, nullcontext
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -22,23 +23,31 @@ def progress(doing: str, total: int | None = None, *, bar: bool = True) -> Itera
 
     A command that prints meanwhile wants no ``bar``, which would draw its output to stderr.
     """
+    done, said = 0, monotonic()
+
+    def say(done: int, _rows: int | None) -> None:
+        nonlocal said
+        if monotonic() - said >= LINE_S:
+            said = monotonic()
+            note(f"{doing}: {done / 1e6:,.0f}{f' of {total / 1e6:,.0f}' if total else ''} MB")
+
+    def advanced(size: int, rows: int | None = None) -> None:
+        nonlocal done
+        done += size
+        show(done, rows)
+
+    with _bar(doing, total) if bar and sys.stderr.isatty() else nullcontext(say) as show:
+        yield advanced
+
+
+@contextmanager
+def _bar(doing: str, total: int | None) -> Iterator[Callable[[int, int | None], None]]:
+    """Yields a function that draws the bytes and the rows so far."""
     from rich.console import Console
     from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TransferSpeedColumn
 
     middle = BarColumn() if total else TextColumn("{task.fields[rows]}")
     columns = TextColumn(doing), middle, DownloadColumn(), TransferSpeedColumn()
-    terminal = Console(stderr=True)
-    done, said = 0, monotonic()
-
-    def advanced(size: int, rows: int | None = None) -> None:
-        nonlocal done, said
-        done += size
-        shown.update(task, completed=done, rows="" if rows is None else f"{rows:,} rows")
-        if shown.disable and monotonic() - said >= LINE_S:
-            said = monotonic()
-            note(f"{doing}: {done / 1e6:,.0f}{f' of {total / 1e6:,.0f}' if total else ''} MB")
-
-    shown = Progress(*columns, console=terminal, transient=True, disable=not (bar and terminal.is_terminal))
-    with nullcontext() if shown.disable else shown:  # an older rich ends even a disabled bar with an empty line
+    with Progress(*columns, console=Console(stderr=True), transient=True) as shown:
         task = shown.add_task(doing, total=total, rows="")
-        yield advanced
+        yield lambda done, rows: shown.update(task, completed=done, rows="" if rows is None else f"{rows:,} rows")

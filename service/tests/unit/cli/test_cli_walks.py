@@ -79,6 +79,19 @@ def test_bad_line_of_a_pipe_waits_for_the_commit_under_way(tmp_path):
         assert (result.returncode, "2,000 keys were imported" in result.stderr, db.count()) == (1, True, 2000)
 
 
+@pytest.mark.slow
+def test_import_without_a_terminal_loads_neither_backups_nor_a_progress_bar():
+    """They would take as long as thousands of keys."""
+    program = """
+import sys
+from kvorum.cli.imports import progress
+with progress("importing") as advanced:
+    advanced(1)
+print({"kvorum.backup", "rich.progress"} & {*sys.modules})
+"""
+    assert subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout == b"set()\n"
+
+
 def test_commit_goes_on_while_the_input_blocks_and_an_interrupt_cancels_it():
     """Otherwise a slow pipe would let the commit time out, and Ctrl-C would wait for a cluster that is down."""
     has_begun, ends = threading.Event(), []
