@@ -202,7 +202,7 @@ limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvoru
 ##@ Benchmarks; each takes OPTIONS=--help, and e2e/bench/README.md has their methods
 
 BENCHMARKS := programs features failover sick fleet false-alarms tasks celery-speed cache-speed cache-bounds sockets archive \
-	read-scaling prices steady restart large-store scan clear idle top against queue-soak tasks-soak celery-faults celery-soak moments
+	tables read-scaling prices steady restart large-store scan clear idle top against queue-soak tasks-soak celery-faults celery-soak moments
 
 # A benchmark runs in the environment that is its prerequisite. FRAMEWORKS has Redis's client without hiredis.
 $(BENCHMARKS):
@@ -210,6 +210,7 @@ $(BENCHMARKS):
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache
 features: $(CELERY)/.ready ## measure starts, bulk calls, workflows and LangGraph beside their peers; needs etcd and Redis
+tables: $(READY) ## measure a table's put and page beside code written by hand, and the filling of an index
 failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd
 sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd
 fleet: $(FRAMEWORKS)/.ready ## measure hundreds of programs, and twice as much load as fits; needs redis-server

@@ -56,6 +56,7 @@ MODULES: Final = {
     "sick": "sick.benchmark",
     "sockets": "sockets.benchmark",
     "steady": "steady.benchmark",
+    "tables": "programs.tables",
     "tasks": "tasks.speed",
     "tasks-soak": "tasks.soak",
     "top": "load.top",
