@@ -28,6 +28,9 @@ class Row(NamedTuple):
 
     def encode(self) -> bytes:
         """One JSON object, which ends with the sort keys."""
+        if _SORT in self.fields:
+            msg = f"a record cannot have a field {_SORT!r}"
+            raise ValueError(msg)
         return _to_json({**self.fields, _SORT: self.sort}).encode()
 
     def at(self, path: str) -> Any:
@@ -68,10 +71,11 @@ def merged(new: Any, old: Any, known: Any) -> Any:
     """Return ``new`` with what a class does not know of ``old``, which it reads as ``known``."""
     if old == known:
         return new
-    if all(isinstance(each, dict) for each in (new, old, known)):
-        unknown = {name: value for name, value in old.items() if name not in known and name not in new}
-        return {name: merged(value, old.get(name), known.get(name)) for name, value in new.items()} | unknown
-    if all(isinstance(each, list) for each in (new, old, known)) and len(old) == len(known):
+    kinds = {type(new), type(old), type(known)}
+    if kinds == {dict}:
+        unknown = {name: value for name, value in old.items() if name not in known}
+        return unknown | {name: merged(value, old.get(name), known.get(name)) for name, value in new.items()}
+    if kinds == {list} and len(old) == len(known):
         pairs = zip(new, _origins(new, known), strict=True)
         return [item if at is None else merged(item, old[at], known[at]) for item, at in pairs]
     return new

@@ -96,6 +96,20 @@ class Write(NamedTuple):
     ttl_s: float | None = None
 
 
+class _Move(NamedTuple):
+    """What a write does in one index."""
+
+    spec: Spec
+    write: Write
+    old: Entry | None
+    new: Entry | None
+
+    def contested(self) -> list[bytes]:
+        """The entries that another record may hold. Until the index is filled, the old one may be a duplicate's."""
+        entries = [self.new] if self.spec.filled else [self.new, self.old]
+        return [entry.key for entry in entries if entry and entry.is_exclusive]
+
+
 class Place:
     """One table in one subspace."""
 
@@ -153,37 +167,23 @@ class Place:
         self, tr: Transaction, specs: Iterable[Spec], writes: Sequence[Write], holders: dict[bytes, bytes | None]
     ) -> None:
         """Write records and their entries. ``holders`` has the entries that the transaction has just read."""
-        moves = [
-            (
-                spec,
-                each,
-                self.possible_entry(spec, each.key, each.old),
-                each.new and self.entry(spec, each.key, each.new),
-            )
-            for spec in specs
-            for each in writes
-        ]
-        # Until an index is filled, a record's old entry may be that of its duplicate.
-        doubtful = [entry for spec, _, old, new in moves for entry in (new, None if spec.filled else old)]
-        if unread := [entry.key for entry in doubtful if entry and entry.is_exclusive and entry.key not in holders]:
+        moves = [self._planned(spec, each) for spec in specs for each in writes]
+        if unread := [key for move in moves for key in move.contested() if key not in holders]:
             holders.update(zip(unread, await tr.get_many(unread), strict=True))
         for move in moves:
-            self._move(tr, holders, *move)
+            self._move(tr, holders, move)
         for key, _, row, ttl_s in writes:
             if row is None:
                 tr.delete(self.records + key)
             else:
                 tr.set(self.records + key, row.encode(), ttl_s=ttl_s)
 
-    def _move(
-        self,
-        tr: Transaction,
-        holders: dict[bytes, bytes | None],
-        spec: Spec,
-        write: Write,
-        old: Entry | None,
-        new: Entry | None,
-    ) -> None:
+    def _planned(self, spec: Spec, write: Write) -> _Move:
+        new = None if write.new is None else self.entry(spec, write.key, write.new)
+        return _Move(spec, write, self.possible_entry(spec, write.key, write.old), new)
+
+    def _move(self, tr: Transaction, holders: dict[bytes, bytes | None], move: _Move) -> None:
+        spec, write, old, new = move
         own = pointer(write.key)
         if old and old != new and holders.get(old.key, own) == own:
             tr.delete(old.key)

@@ -8,7 +8,6 @@ import re
 from dataclasses import dataclass, field, replace
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
-from typing import Any
 from uuid import UUID
 
 import pydantic
@@ -354,7 +353,10 @@ class Login(pydantic.BaseModel):
     id: int
     password: pydantic.SecretStr
     tags: list[str] = []
-    anything: Any = None
+
+
+class Open(pydantic.BaseModel, extra="allow"):
+    id: int
 
 
 @pytest.mark.parametrize(
@@ -377,6 +379,7 @@ class Login(pydantic.BaseModel):
         (lambda db, *_: table(db / "x", Login, Login(id=1, password="a")), TypeError, "asterisks"),
         (lambda db, *_: (db.set(("x", "order", 1), ""), table(db / "x", Order)), kvorum.KvorumError, "other keys"),
         (lambda *_: kvorum.Table("login", Login, key="id").index("tags"), TypeError, "no single value"),
+        (lambda db, *_: table(db / "x", Open, Open(id=1, **{"$sort": 1})), ValueError, "cannot have a field"),
         (lambda *_: kvorum.Table("order", dict, key="id"), TypeError, "dataclass or a pydantic model"),
     ],
 )
