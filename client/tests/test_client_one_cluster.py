@@ -176,11 +176,11 @@ async def test_silent_address_delays_the_start_only_if_it_could_outweigh_the_oth
         assert clock() - began < longest_s
 
 
-async def test_greetings_answer_the_first_questions(nodes, form, monkeypatch):
-    """A new client asks each address once. It also tells its name there."""
+@pytest.mark.parametrize("given", [1, 3])
+async def test_greetings_answer_the_first_questions(nodes, form, monkeypatch, given):
+    """A new client sends each given address its greeting and its name, and no further question."""
     monkeypatch.setattr(pool, "USUAL_REPLY_S", 30.0)
-    form(OURS, *nodes)
-    async with client_of(nodes) as client:
+    form(OURS, *nodes, delay_s=0.02)
+    async with client_of(nodes[:given]) as client:
         await client.caller.nodes.look()
-        asked = [[bool(request.program) for _, request in node.calls] for node in nodes]
-    assert [each.count(False) for each in asked] == [1] * len(nodes)
+        assert [sum(not request.program for _, request in node.calls) for node in nodes[:given]] == [1] * given
