@@ -37,7 +37,8 @@ class Shape(Generic[R]):
         if not _is_model(cls):
             msg = f"the records of a table are of a dataclass or a pydantic model, not of {cls!r}"
             raise TypeError(msg)
-        self._cls, self._adapter, self._names = cls, TypeAdapter(cls), {*_fields_of(cls)}
+        self._cls: Any = cls
+        self._adapter, self._names = TypeAdapter(cls), {*_fields_of(self._cls)}
 
     def record(self, stored: bytes) -> R:
         """The record of a stored row. Raises ValueError if the row does not fit the class."""
