@@ -38,7 +38,8 @@ class Shape(Generic[R]):
             msg = f"the records of a table are of a dataclass or a pydantic model, not of {cls!r}"
             raise TypeError(msg)
         self._cls: Any = cls
-        self._adapter, self._names = TypeAdapter(cls), {*_fields_of(self._cls)}
+        self._adapter = TypeAdapter(cls)
+        self._names = {*_fields_of(cls)}  # type: ignore[arg-type]  # a class is hashable
 
     def record(self, stored: bytes) -> R:
         """The record of a stored row. Raises ValueError if the row does not fit the class."""
