@@ -1,24 +1,28 @@
-"""Converts between the records of one class and rows. Only this module of the client uses pydantic."""
+"""Converts between the records of one class and rows. In the client, only this and `_values` use pydantic."""
 
 from __future__ import annotations
 
-import dataclasses
+import base64
 import functools
 import json
 from contextlib import suppress
-from enum import Enum
+from datetime import date, datetime
+from enum import EnumType
 from types import NoneType, UnionType
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, Literal, NewType, TypeVar, Union, get_args, get_origin
 
-from pydantic import VERSION, BaseModel, TypeAdapter, ValidationError
-from pydantic.fields import FieldInfo
+import pydantic
+from pydantic import VERSION, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import kind_of, sort_key
 from kvorum_client.tables._rows import Row, fields_json, merged
+from kvorum_client.tables._values import fields_of, first_change, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Sequence
+
+    from pydantic.fields import FieldInfo
 
 if tuple(map(int, VERSION.split(".")[:2])) < (2, 12):
     _TOO_OLD = f"found {VERSION}"
@@ -27,34 +31,44 @@ if tuple(map(int, VERSION.split(".")[:2])) < (2, 12):
 R = TypeVar("R")
 
 _ANY: Final[TypeAdapter[Any]] = TypeAdapter(Any, config={"ser_json_inf_nan": "constants"})
-_HIDDEN_SECRET: Final = b'"**********"'
+_BYTES: Final = "$bytes"
+_BYTES_BEGIN: Final = b'{"$bytes":'
+_STANDS_FOR: Final[dict[Any, type]] = {
+    **dict.fromkeys((pydantic.AwareDatetime, pydantic.PastDatetime, pydantic.FutureDatetime), datetime),
+    **dict.fromkeys((pydantic.PastDate, pydantic.FutureDate), date),
+    pydantic.EmailStr: str,
+}
+"""The annotations of pydantic that are classes, but not those of their values."""
 
 
 class Shape(Generic[R]):
     """A dataclass or a pydantic model. Fields are stored under their names, whatever their aliases are."""
 
     def __init__(self, cls: type[R]) -> None:
-        if not _is_model(cls):
+        if not is_model(cls):
             msg = f"the records of a table are of a dataclass or a pydantic model, not of {cls!r}"
             raise TypeError(msg)
         self._cls: Any = cls
         self._adapter = TypeAdapter(cls)
-        self._names = {*_fields_of(cls)}  # type: ignore[arg-type]  # a class is hashable
+        self._names = {*fields_of(cls)}  # type: ignore[arg-type]  # a class is hashable
 
     def record(self, stored: bytes) -> R:
         """The record of a stored row. Raises ValueError if the row does not fit the class."""
         return self._load(fields_json(stored))
 
     def row(self, record: R) -> Row:
-        """The row of a record. Refuses a record that could not be read again."""
+        """The row of a record. Refuses a record that would not be read back as it is."""
         if type(record) is not self._cls:
             msg = f"this table holds records of {self._cls.__name__}, not of {type(record).__name__}"
             raise TypeError(msg)
         fields = self._dump(record)
-        text = _ANY.dump_json(fields)
-        again = self._load(text)
-        if _HIDDEN_SECRET in text and again != record:
-            msg = "pydantic writes a secret as asterisks: give the field a serializer that reveals it, or use str"
+        again = self._load(_ANY.dump_json(fields))
+        if (path := first_change(record, again)) is not None:
+            msg = (
+                f"the field {'.'.join(map(str, path))!r} of {self._cls.__name__} would be read back with another value."
+                " Declare its exact type, not Any or a base class. It must not be excluded, have init=False,"
+                " be changed by a validator, or be a secret that pydantic writes as asterisks"
+            )
             raise TypeError(msg)
         return Row(fields, dict(_sort_keys(again, fields, "")))
 
@@ -68,8 +82,8 @@ class Shape(Generic[R]):
 
     def reshaped(self, fields: dict[str, Any], old: Row) -> tuple[R, Row]:
         """The record and the row for fields that a program has made of those of ``old``."""
-        text = _ANY.dump_json(fields, by_alias=False)
-        record, given = self._load(text), Row(json.loads(text), {})
+        given = Row(_shown(fields), {})
+        record = self._load(_ANY.dump_json(given.fields))
         given.sort.update((path, key) for path, key in old.sort.items() if given.at(path) == old.at(path))
         row = self.row(record)
         return record, self._keeping(row, given, row.fields)
@@ -86,14 +100,22 @@ class Shape(Generic[R]):
 
     def _load(self, text: bytes) -> R:
         try:
-            return self._adapter.validate_json(text, by_alias=False, by_name=True)
+            return self._validate(text, None)
         except ValidationError:  # a class that forbids other fields still reads what newer code has written
-            return self._adapter.validate_json(text, by_alias=False, by_name=True, extra="ignore")
+            return self._validate(text, "ignore")
+
+    def _validate(self, text: bytes, extra: Literal["ignore"] | None) -> R:
+        if _BYTES_BEGIN not in text:
+            return self._adapter.validate_json(text, by_alias=False, by_name=True, extra=extra)
+        fields = json.loads(text, object_hook=_without_tag)
+        return self._adapter.validate_python(fields, strict=False, by_alias=False, by_name=True, extra=extra)
 
     def _dump(self, record: R) -> dict[str, Any]:
-        fields: dict[str, Any] = self._adapter.dump_python(
-            record, mode="json", by_alias=False, round_trip=True, warnings="error"
-        )
+        dump = functools.partial(self._adapter.dump_python, record, by_alias=False, round_trip=True, warnings="error")
+        try:
+            fields: dict[str, Any] = dump(mode="json")
+        except UnicodeDecodeError:
+            fields = _shown(dump(mode="python"))
         return fields
 
     def kinds(self, path: str) -> set[int | None]:
@@ -103,55 +125,88 @@ class Shape(Generic[R]):
             raise ValueError(msg)
         *_, (_, field) = self._along(path)
         classes = _members(field.annotation)
-        if all(_is_model(cls) or (get_origin(cls) or cls) in (list, set, frozenset, tuple, dict) for cls in classes):
+        if all(is_model(cls) or (get_origin(cls) or cls) in (list, set, frozenset, tuple, dict) for cls in classes):
             msg = f"the field {path!r} holds no single value, so it has no order"
             raise TypeError(msg)
-        return {kind_of(cls) if isinstance(cls, type) and not issubclass(cls, Enum) else None for cls in classes}
+        return {*map(_kind, classes)}
 
     def defaults(self, path: str) -> Iterator[tuple[str, Any, dict[str, str]]]:
         """The arguments of `Row.with_default` for a field and for those around it, if their defaults are constant."""
         for at, field in self._along(path):
-            if _is_model(field.default_factory):
+            if is_model(field.default_factory):
                 yield at, {}, {}
             elif field.default_factory is None and not field.is_required() and field.default is not None:
-                shown = _ANY.dump_python(field.default, mode="json", by_alias=False)
+                shown = _shown(field.default)
                 yield at, shown, dict(_sort_keys(field.default, shown, at))
 
     def _along(self, path: str) -> Iterator[tuple[str, FieldInfo]]:
         """The fields on a path, as far as the classes declare them."""
         classes, names = [self._cls], path.split(".")
         for depth, name in enumerate(names, 1):
-            field = next((found for cls in filter(_is_model, classes) if (found := _fields_of(cls).get(name))), None)
+            field = next((found for cls in filter(is_model, classes) if (found := fields_of(cls).get(name))), None)
             if field is None or field.exclude:
                 return
             yield ".".join(names[:depth]), field
             classes = _members(field.annotation)
 
 
-def _is_model(cls: Any) -> bool:
-    return isinstance(cls, type) and (dataclasses.is_dataclass(cls) or issubclass(cls, BaseModel))
-
-
 def _members(annotation: Any) -> list[Any]:
-    members = get_args(annotation) if get_origin(annotation) in (Union, UnionType) else [annotation]
-    return [member for member in members if member is not NoneType]
+    """The classes of the values that an annotation allows, except None."""
+    if inner := _wrapped(annotation):
+        return [member for each in inner for member in _members(each)]
+    return [] if annotation is NoneType else [annotation]
 
 
-@functools.lru_cache(maxsize=256)
-def _fields_of(cls: Any) -> dict[str, FieldInfo]:
-    if hasattr(cls, "__pydantic_fields__"):
-        return dict(cls.__pydantic_fields__)
-    hints = get_type_hints(cls, include_extras=True)
-    return {each.name: FieldInfo.from_annotated_attribute(hints[each.name], each) for each in dataclasses.fields(cls)}
+def _wrapped(annotation: Any) -> Sequence[Any]:
+    """The annotations that this one is made of, if its values are theirs."""
+    origin, arguments = get_origin(annotation), get_args(annotation)
+    if origin is Annotated:
+        return arguments[:1]
+    if origin is Literal:
+        return [*map(type, arguments)]
+    if isinstance(annotation, NewType):
+        return [annotation.__supertype__]
+    if isinstance(annotation, EnumType):
+        return [type(member.value) for member in annotation.__members__.values()]  # type: ignore[var-annotated]
+    return arguments if origin in (Union, UnionType) else []
+
+
+def _kind(cls: Any) -> int | None:
+    return kind_of(_STANDS_FOR.get(cls, cls)) if isinstance(cls, type) else None
+
+
+def _shown(value: Any) -> Any:
+    """A value as JSON has it."""
+    return json.loads(_ANY.dump_json(_with_tags(value), by_alias=False))
+
+
+def _with_tags(value: Any) -> Any:
+    """Replace the bytes that are no UTF-8, which pydantic cannot write as JSON, by objects."""
+    if isinstance(value, dict):
+        return {name: _with_tags(inner) for name, inner in value.items()}
+    if isinstance(value, list | tuple | set | frozenset):
+        return [_with_tags(inner) for inner in value]
+    if isinstance(value, bytes) and value.decode(errors="ignore").encode() != value:
+        return {_BYTES: base64.b64encode(value).decode()}
+    return value
+
+
+def _without_tag(found: dict[str, Any]) -> Any:
+    return base64.b64decode(found[_BYTES]) if found.keys() == {_BYTES} else found
+
+
+def _unwritten(cls: Any) -> dict[str, None]:
+    """How an index sees the fields of a class if pydantic leaves them out, as it does computed ones."""
+    return {name: None for name, field in fields_of(cls).items() if not field.exclude}
 
 
 def _sort_keys(value: Any, shown: Any, path: str) -> Iterator[tuple[str, str]]:
     """The items of `Row.sort` for a value, which JSON shows as ``shown``."""
-    if isinstance(shown, dict) and _is_model(type(value)):
-        for name, inner in shown.items():
+    if isinstance(shown, dict) and is_model(type(value)):
+        for name, inner in (_unwritten(type(value)) | shown).items():
             if (held := getattr(value, name, inner)) is not inner:
                 yield from _sort_keys(held, inner, f"{path}.{name}" if path else name)
-    elif not isinstance(shown, list | dict) and value != shown:
+    elif isinstance(value, bytes) or (not isinstance(shown, list | dict) and value != shown):
         with suppress(TypeError):  # such as a URL, which sorts as its text
             try:
                 yield path, sort_key(value).hex()

@@ -5,6 +5,7 @@
 from __future__ import annotations
 
 import copy
+from enum import Enum
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from uuid import UUID
 
@@ -66,7 +67,7 @@ class AsyncTable(Generic[R]):
         stored = await db.run(lambda tr: _walks.declare(tr.client, place, specs))
         for spec in specs:
             if not stored.indexes[spec.name].filled:
-                await _walks.Fill(db, place, spec.name).run()
+                await self._fill(db, place, spec.name)
 
     def put(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
         """Store a record, in place of the one with its key. See `Table.put`."""
@@ -118,6 +119,15 @@ class AsyncTable(Generic[R]):
             return row
 
         await _walks.Rewrite(db, self._place(_database(db)), _text("name", name), changed).run()
+
+    async def _fill(self, db: AsyncDatabase, place: Place, name: bytes) -> None:
+        try:
+            await _walks.Fill(db, place, name).run()
+        except ValueError as error:
+            pass_on(error)
+            # While the index is declared, running replicas can write no record with such a value.
+            await self._drop(db, lambda spec: spec.name == name and not spec.filled)
+            raise
 
     @transactional
     async def _put(self, tr: AsyncTransaction, key: bytes, row: Row, ttl_s: float | None) -> None:
@@ -255,6 +265,8 @@ async def _count(db: _Source, place: Place, span: Span, through: Spec | None) ->
 
 def _must_suit(field: str, kinds: set[int | None], value: object) -> None:
     """A value of another kind, such as "17" from a URL for 17, would silently find nothing."""
+    if isinstance(value, Enum):
+        value = value.value
     if value is not None and None not in kinds and kind_of(type(value)) not in kinds:
         msg = f"the field {field!r} holds no {type(value).__name__}: convert the value first"
         raise TypeError(msg)
