@@ -37,6 +37,7 @@ def test_help_lists_the_exit_codes_of_its_command_and_no_value_for_a_flag(path):
     listed = {int(code): text for code, text in re.findall(r"(\d+)  (\S.*\S)", shown.partition("Exit codes:")[2])}
     usual = {0, 1, 2, 3, 4, 5, 6, 130}
     own = {(): {*ExitCode}, ("serve",): usual | {70}, ("lock",): usual | {75, 76}, ("worker",): {0, 1, 2, 130}}
+    own[("set",)] = usual | {7}
 
     assert {*listed} == own.get(path, usual)
     assert path == ("worker",) or all(text == ExitCode(code).meaning for code, text in listed.items())

@@ -21,7 +21,7 @@ from kvorum.core.snapshot import Manifest
 from kvorum.statemachine import executor
 from kvorum.statemachine.commits import clearing
 from kvorum.statemachine.reads import gaps, ranges
-from kvorum.statemachine.reads.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult
 from kvorum.statemachine.rows.layout import CURRENT, FLAG_TOMBSTONE, HISTORY
 from kvorum.statemachine.upkeep import sweep, transfer
 from kvorum.statemachine.upkeep.retained import retained_rows
@@ -167,7 +167,7 @@ class Story:
         for read in list(self.reads):
             for _ in range(self.chance.choice([0, 1, 3, 1000])):
                 if not isinstance(result := next(read[0]), int):
-                    assert read[1] == result
+                    assert RangeResult(*read[1]) == result
                     self.reads.remove(read)
                     break
 
