@@ -21,7 +21,7 @@ from kvorum.core.snapshot import Manifest
 from kvorum.statemachine import executor
 from kvorum.statemachine.commits import clearing
 from kvorum.statemachine.reads import gaps, ranges
-from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum.statemachine.rows.layout import CURRENT, FLAG_TOMBSTONE, HISTORY
 from kvorum.statemachine.upkeep import sweep, transfer
 from kvorum.statemachine.upkeep.retained import retained_rows
@@ -157,9 +157,10 @@ class Story:
         )
         state = self.versions[now if version is None else version]
         pairs = [(key, value) for (family, key), (value, _) in state.items() if family == query.family]
-        pairs = sorted((pair for pair in pairs if begin <= pair[0] < end), reverse=query.reverse)[query.offset :]
+        pairs = sorted((pair for pair in pairs if begin <= pair[0] < end), reverse=query.reverse)
+        skipped, pairs = pairs[: query.offset], pairs[query.offset :]
         rest = pairs[query.limit :] if query.limit else []
-        expected = (pairs[: query.limit or None], bool(rest), rest[0][0] if rest else None)
+        expected = (pairs[: query.limit or None], bool(rest), rest[0][0] if rest else None, len(skipped))
         self.reads.append((machine.scan(query, version), expected))
         self.reads_with_gaps += bool(machine._gaps._bounds)
 
@@ -167,7 +168,7 @@ class Story:
         for read in list(self.reads):
             for _ in range(self.chance.choice([0, 1, 3, 1000])):
                 if not isinstance(result := next(read[0]), int):
-                    assert RangeResult(*read[1]) == result
+                    assert read[1] == result
                     self.reads.remove(read)
                     break
 
