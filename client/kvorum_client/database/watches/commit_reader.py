@@ -48,7 +48,7 @@ class CommitReader:
         """What was read and not handed out."""
         self._position = after if after is not None and after.point else None
         """That of the last step; None if the next step starts over. Without a point, no node can vouch for one."""
-        self._is_behind = True
+        self._is_behind = False
         """Whether a load must catch up before its next page."""
         self._watch: Watch | None = None
 

@@ -108,6 +108,15 @@ async def test_load_under_writes_outlasts_the_history(site, resumes):
     assert copy.starts == 1
 
 
+@simulated
+async def test_load_ends_if_each_feed_takes_one_step(site):
+    """So does a program that handles one commit in each run."""
+    db, copy = site.connect("program"), Copy()
+    await fill(db, 10)
+    assert [(await copy.step(copy.feed(db))).loading for _ in range(3)] == [True, True, False]
+    assert len(copy.pairs) == 10
+
+
 @briefly_retained
 @pytest.mark.parametrize("runs", [True, False])
 @simulated
