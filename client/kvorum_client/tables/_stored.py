@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import functools
 import json
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tables._errors import DuplicateError, NotPreparedError
 from kvorum_client.tables._order import MISSING
+from kvorum_client.tables._rows import Row
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -17,7 +19,6 @@ if TYPE_CHECKING:
 
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.subspace import Subspace
-    from kvorum_client.tables._rows import Row
 
 FORMAT: Final = 1
 INDEXES_MAX: Final = 64
@@ -38,6 +39,12 @@ class Spec(NamedTuple):
     def name(self) -> bytes:
         """What tells it from the table's other indexes, and begins its entries."""
         return pack(("unique" if self.unique else "index", ",".join(self.fields)))
+
+    def with_defaults_of(self, other: Spec) -> Spec:
+        """The index with the other's defaults for the fields that have none. An object stands before its fields."""
+        paths = {path for path, _, _ in self.defaults}
+        added = [default for default in other.defaults if default[0] not in paths]
+        return self._replace(defaults=sorted([*self.defaults, *added], key=itemgetter(0))) if added else self
 
 
 class Definition(NamedTuple):
@@ -154,6 +161,15 @@ class Place:
             pass_on(error)
             return None
 
+    def owns(self, spec: Spec, entry: bytes, key: bytes, stored: bytes | None) -> bool:
+        """
+        Whether a stored record has this entry.
+
+        An entry can outlive its record, after an import with TTLs or while nodes of 0.12.0 delete many expired keys.
+        """
+        own = self.possible_entry(spec, key, None if stored is None else Row.decode(stored))
+        return own is not None and own.key == entry
+
     def duplicate(self, spec: Spec, holder: bytes, key: bytes) -> DuplicateError:
         """The error for a record whose entry has the value ``holder`` already. It shows no values of fields."""
         keys = unpack(pointed(holder) + key)
@@ -170,6 +186,7 @@ class Place:
         moves = [self._planned(spec, each) for spec in specs for each in writes]
         if unread := [key for move in moves for key in move.contested() if key not in holders]:
             holders.update(zip(unread, await tr.get_many(unread), strict=True))
+        await self._forget_orphans(tr, moves, holders)
         for move in moves:
             self._move(tr, holders, move)
         for key, _, row, ttl_s in writes:
@@ -177,6 +194,13 @@ class Place:
                 tr.delete(self.records + key)
             else:
                 tr.set(self.records + key, row.encode(), ttl_s=ttl_s)
+
+    async def _forget_orphans(self, tr: Transaction, moves: list[_Move], holders: dict[bytes, bytes | None]) -> None:
+        """Free the wanted entries that point to another record, which does not own them."""
+        for spec, write, _, new in moves:
+            if new and (holder := holders.get(new.key)) and (key := pointed(holder)) != write.key:
+                is_owned = self.owns(spec, new.key, key, await tr.get(self.records + key))
+                holders[new.key] = holder if is_owned else None
 
     def _planned(self, spec: Spec, write: Write) -> _Move:
         new = None if write.new is None else self.entry(spec, write.key, write.new)

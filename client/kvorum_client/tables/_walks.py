@@ -19,7 +19,7 @@ from kvorum_client.toolkit import KEY_TTL
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Sequence
 
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
@@ -32,23 +32,32 @@ BATCH_BYTES: Final = 6 * 2**20
 """A batch ends at any of these, below the cluster's limits. It has at least one record."""
 
 _DONE: Final = b"true"
+_DEFAULTS: Final = pack(("defaults",))
 
 
-async def declare(tr: Transaction, place: Place, specs: Iterable[Spec]) -> Definition:
-    """Store the table's definition, with those of the indexes that it lacks."""
+async def declare(tr: Transaction, place: Place, specs: Sequence[Spec]) -> Definition:
+    """Store the table's definition, with those of the indexes and their defaults that it lacks."""
     stored = await tr.get(place.definition)
     if stored is None and await tr.get_keys(place.prefix + b"\0", place.prefix + BEHIND_ALL, limit=1):
         msg = f"other keys begin with {place.name!r}: give the table a name of its own"
         raise InvalidRequestError(msg)
     found = Definition(place.key_field, {}) if stored is None else place.defined(stored)
     new = {spec.name: spec._replace(filled=stored is None) for spec in specs if spec.name not in found.indexes}
-    wanted = found._replace(indexes=found.indexes | new)
+    known = _with_new_defaults(found, specs)
+    wanted = found._replace(indexes=known | new)
     if len(wanted.indexes) > INDEXES_MAX:
         msg = f"a table may have {INDEXES_MAX} indexes: drop some of {place.name!r}"
         raise InvalidRequestError(msg)
-    if new or stored is None:
+    if known != found.indexes:
+        tr.set(place.walks + _DEFAULTS, pointer(b""))
+    if wanted != found or stored is None:
         tr.set(place.definition, wanted.encode())
     return wanted
+
+
+def _with_new_defaults(found: Definition, specs: Sequence[Spec]) -> dict[bytes, Spec]:
+    defined = {spec.name: spec for spec in specs}
+    return {name: spec.with_defaults_of(defined.get(name, spec)) for name, spec in found.indexes.items()}
 
 
 async def drop(tr: Transaction, place: Place, is_chosen: Callable[[Spec], bool]) -> bool:
@@ -147,8 +156,10 @@ class Walk(ABC):
     @abstractmethod
     def _finish(self, tr: Transaction, definition: Definition) -> None: ...
 
-    @abstractmethod
-    async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None: ...
+    async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
+        """Write the rows that have changed. They are compared as JSON, because Python takes True for 1."""
+        changed = [write for write in writes if write.old and write.new and write.new.encode() != write.old.encode()]
+        await self._place.write(tr, definition.indexes.values(), await self._with_ttls(tr, changed), {})
 
 
 class Fill(Walk):
@@ -201,6 +212,15 @@ class Rewrite(Walk):
     def _finish(self, tr: Transaction, definition: Definition) -> None:  # noqa: ARG002 - as above
         tr.set(self._progress, _DONE)
 
-    async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
-        changed = await self._with_ttls(tr, [write for write in writes if write.new != write.old])
-        await self._place.write(tr, definition.indexes.values(), changed, {})
+
+class Complete(Walk):
+    """Writes the defaults that `declare` has added to stored indexes into the records that lack them."""
+
+    def __init__(self, db: AsyncDatabase, place: Place) -> None:
+        super().__init__(db, place, _DEFAULTS)
+
+    def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the progress tells
+        return progress is None
+
+    def _finish(self, tr: Transaction, definition: Definition) -> None:  # noqa: ARG002 - as above
+        tr.delete(self._progress)

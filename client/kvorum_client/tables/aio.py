@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client._calls.batches import key_pages
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, transactional
 from kvorum_client.tables import _walks
 from kvorum_client.tables._order import FIELDS_MAX, SORT_KEY_BYTES_MAX, kind_of, sort_key
@@ -65,6 +66,7 @@ class AsyncTable(Generic[R]):
         """Declare the table and its indexes, and fill the new ones. See `Table.prepare`."""
         place, specs = self._place(_database(db)), [*self._specs.values()]
         stored = await db.run(lambda tr: _walks.declare(tr.client, place, specs))
+        await _walks.Complete(db, place).run()
         for spec in specs:
             if not stored.indexes[spec.name].filled:
                 await self._fill(db, place, spec.name)
@@ -152,7 +154,7 @@ class AsyncTable(Generic[R]):
 
     @transactional
     async def _get(self, tr: AsyncTransaction, key: bytes) -> R | None:
-        return next(iter(await self._fetch(tr, [key], None)), None)
+        return next(iter(await self._fetch(tr, [(b"", key)], None)), None)
 
     @transactional
     async def _page(self, tr: AsyncTransaction, span: Span, limit: int, after: str | None, *, reverse: bool) -> Page[R]:
@@ -161,12 +163,16 @@ class AsyncTable(Generic[R]):
         place.defined(await tr.client.get(place.definition))
         return Page([self._record(key[len(place.records) :], stored) for key, stored in pairs], cursor)
 
-    async def _fetch(self, tr: AsyncTransaction, keys: list[bytes], through: Spec | None) -> list[R]:
-        """The records that exist. The same request checks the definition."""
+    async def _fetch(self, tr: AsyncTransaction, wanted: list[tuple[bytes, bytes]], through: Spec | None) -> list[R]:
+        """The records that exist, for pairs of an entry and a key. The same request checks the definition."""
         place = self._place(tr)
-        defined, *found = await tr.client.get_many([place.definition, *(place.records + key for key in keys)])
+        defined, *found = await tr.client.get_many([place.definition, *(place.records + key for _, key in wanted)])
         place.defined(defined, through)
-        return [self._record(key, stored) for key, stored in zip(keys, found, strict=True) if stored is not None]
+        return [
+            self._record(key, stored)
+            for (entry, key), stored in zip(wanted, found, strict=True)
+            if stored is not None and (not through or not through.unique or place.owns(through, entry, key, stored))
+        ]
 
     async def _drop(self, db: AsyncDatabase, is_chosen: Callable[[Spec], bool]) -> bool:
         place = self._place(_database(db))
@@ -234,12 +240,14 @@ class AsyncIndex(Generic[R]):
     @transactional
     async def _get(self, tr: AsyncTransaction, entry: bytes) -> R | None:
         holder = await tr.client.get(entry)
-        return next(iter(await self._table._fetch(tr, [pointed(holder)] if holder else [], self._spec)), None)
+        wanted = [(entry, pointed(holder))] if holder else []
+        return next(iter(await self._table._fetch(tr, wanted, self._spec)), None)
 
     @transactional
     async def _page(self, tr: AsyncTransaction, span: Span, limit: int, after: str | None, *, reverse: bool) -> Page[R]:
         pairs, cursor = await span.read(tr.client, limit, after, reverse=reverse)
-        return Page(await self._table._fetch(tr, [pointed(holder) for _, holder in pairs], self._spec), cursor)
+        wanted = [(entry, pointed(holder)) for entry, holder in pairs]
+        return Page(await self._table._fetch(tr, wanted, self._spec), cursor)
 
     def _span(self, db: _Source, values: tuple[object, ...], begin: object, end: object) -> Span:
         if len(values) + (begin is not None or end is not None) > len(self._kinds):
@@ -256,11 +264,15 @@ class AsyncIndex(Generic[R]):
 
 
 async def _count(db: _Source, place: Place, span: Span, through: Spec | None) -> int:
-    """Outside a transaction a node counts, and sends no keys. The index must be whole before and after that."""
-    place.defined(await db.client.get(place.definition), through)
-    count = await db.client.count(*span.range())
-    place.defined(await db.client.get(place.definition), through)
-    return count
+    """Outside a transaction a node counts, and sends no keys. It counts at the version of the definition."""
+    tr = db.client if isinstance(db, AsyncTransaction) else db.client.transaction()
+    place.defined(await tr.get(place.definition), through)
+    begin, end = span.range()
+    if isinstance(db, AsyncTransaction):
+        return await tr.count(begin, end)
+    version = await tr.get_read_version()
+    fields: dict[str, object] = {"begin_key": begin, "end_key": end, "count_only": True, "read_version": version}
+    return sum([page.count async for page in key_pages(tr.caller.call, fields, None, one_moment=True)])
 
 
 def _must_suit(field: str, kinds: set[int | None], value: object) -> None:
