@@ -163,7 +163,7 @@ def _meanwhile(runner: asyncio.Runner, commit: Coroutine[object, None, None]) ->
     """
     Run a commit during a block, and wait for it. Only an interrupt cancels it.
 
-    The loop moves to a thread, because the block may wait for a pipe.
+    The loop moves to a thread, because the block does not yield to it.
     """
     loop = runner.get_loop()
     task = loop.create_task(commit)
@@ -275,14 +275,18 @@ class Import:
                 yield batch
 
     def _write(self, runner: asyncio.Runner, db: AsyncDatabase, batches: Iterator[Batch], size: int | None) -> None:
-        """One commit at a time, so the last line of a key wins. The next batch is prepared meanwhile."""
+        """One commit at a time, so the last line of a key wins. A file's next batch is prepared meanwhile."""
         self._expired = self._unknown = 0
         commits = ((self._writes(batch), batch.characters) for batch in batches)
         with progress("importing", size) as advanced:
             following = next(commits, None)
             while following is not None:
                 writes, characters = following
-                with _meanwhile(runner, self._commit(db, writes)) if writes else contextlib.nullcontext():
+                with contextlib.ExitStack() as under_way:
+                    if writes and size is None:  # a pipe may stall, and a failed commit must end the import at once
+                        runner.run(self._commit(db, writes))
+                    elif writes:
+                        under_way.enter_context(_meanwhile(runner, self._commit(db, writes)))
                     following = next(commits, None)
                 advanced(characters, self._written)
         if self._to_clear:

@@ -1,4 +1,4 @@
-"""An export reads each key once. An import parses each line once, and reads on while a commit is under way."""
+"""An export reads each key once. An import parses each line once, and reads a file on while a commit is under way."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def test_import_parses_again_only_without_room_for_its_spool(spool, parses, tmp_
 
 
 @pytest.mark.slow
-def test_bad_line_of_a_pipe_waits_for_the_commit_under_way(tmp_path):
+def test_bad_line_of_a_pipe_comes_after_the_commits_before_it(tmp_path):
     """So the error says how many keys were written."""
     url = f"file:{tmp_path}/db"
     line = [sys.executable, "-m", "kvorum", "import", "-", "--url", url]
@@ -77,6 +77,21 @@ def test_bad_line_of_a_pipe_waits_for_the_commit_under_way(tmp_path):
     with kvorum.connect(url) as db:
         result = subprocess.run(line, input=text, text=True, capture_output=True, check=False)
         assert (result.returncode, "2,000 keys were imported" in result.stderr, db.count()) == (1, True, 2000)
+
+
+@pytest.mark.slow
+def test_failed_commit_ends_an_import_whose_pipe_stays_open(tmp_path):
+    """The writer of the pipe may have nothing more to say for hours."""
+    line = [sys.executable, "-m", "kvorum", "import", "-", "--url", f"file:{tmp_path}/db"]
+    keys = ["k" * 20_000, *range(batches.COMMIT_KEYS)]
+    with subprocess.Popen(line, stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as importing:
+        importing.stdin.write("".join(json.dumps({"key": key, "value": 1}) + "\n" for key in keys))
+        importing.stdin.flush()
+        try:
+            assert importing.wait(120) == 1
+        finally:
+            importing.kill()
+        assert "line 1: " in importing.stderr.read()
 
 
 @pytest.mark.slow
@@ -93,7 +108,7 @@ print({"kvorum.backup", "rich.progress"} & {*sys.modules})
 
 
 def test_commit_goes_on_while_the_input_blocks_and_an_interrupt_cancels_it():
-    """Otherwise a slow pipe would let the commit time out, and Ctrl-C would wait for a cluster that is down."""
+    """Otherwise a slow disk would let the commit time out, and Ctrl-C would wait for a cluster that is down."""
     has_begun, ends = threading.Event(), []
 
     async def commit():
