@@ -420,7 +420,7 @@ def test_closing_counts_as_no_death(connect):
 
 def test_more_than_a_page_returns_and_is_purged(connect, monkeypatch):
     """The counters follow."""
-    for module in "_stored", "_life", "_channel":
+    for module in "stored", "_life", "_channel":
         monkeypatch.setattr(f"kvorum_client.celery.{module}.PAGE", 3)
     monkeypatch.setattr(Store.entries, "__defaults__", (3,))
     first, second = connect(), connect()

@@ -121,7 +121,7 @@ class KvorumBackend(BaseTaskBackend):
         def tell(job: JobInfo) -> None:
             task_enqueued.send(type(self), task_result=self.task_result(task, job))
 
-        return self.task_result(task, self.task_for(task).submit(self.plain(args), self._plain(kwargs), tell))
+        return self.task_result(task, self.task_for(task).submit(self.plain(args), self.plain(kwargs), tell))
 
     def plain(self, value: Any) -> Any:
         """Django allows numbers as the keys of a dict, and leaves it to JSON to make strings of them."""
