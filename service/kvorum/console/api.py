@@ -23,7 +23,7 @@ from kvorum_client.errors import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kvorum.console.source import Source, Visitor
+    from kvorum.console.source import Source, Span, Visitor
 
     Answer = Callable[[Question], Awaitable[dict[str, Any]]]
 
@@ -68,6 +68,7 @@ WRITES: Final[dict[str, Answer]] = {
     "create": edits.create,
     "save": edits.save,
     "put-back": edits.put_back,
+    "expire": edits.expire,
     "delete": edits.delete,
     "clear": edits.clear,
     "retry": coordination.retry,
@@ -80,6 +81,13 @@ WRITES: Final[dict[str, Answer]] = {
     "run-schedule": schedules.run,
     "forget-schedule": schedules.delete,
 }
+EDITED: Final = {
+    "key": "key",
+    "keys": "folder",
+    "dead-letters": "queue",
+    **dict.fromkeys(("task-queues", "task-totals", "jobs", "job", "workers", "schedules"), "app"),
+}
+"""The reads whose views have the switch for edits, and the argument that names the keys which those would change."""
 
 
 class Api:
@@ -107,7 +115,10 @@ class Api:
                 question = Question(self._source, visitor, session, arguments)
                 if name in WRITES and self._source.has_login:
                     return await _audited(name, function, question, visitor)
-                return await function(question)
+                answer = await function(question)
+                if name in EDITED:
+                    answer["writable"] = await question.writable(_edited(question, EDITED[name]))
+                return answer
             finally:
                 self._running.release()
         except KvorumError as problem:
@@ -126,6 +137,13 @@ class Api:
         """Close all clients."""
         await self._cluster.close()
         await self._source.close()
+
+
+def _edited(question: Question, argument: str) -> Span:
+    """The keys that an argument names."""
+    if argument == "key":
+        return question.key(), question.key() + b"\0"
+    return question.folder(question.text(argument)).span
 
 
 async def _audited(name: str, function: Answer, question: Question, visitor: Visitor) -> dict[str, Any]:

@@ -15,41 +15,70 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
 
 NAME_CHARACTERS_MAX: Final = 1000
+GONE: Final = "This key has expired or was deleted meanwhile. Nothing was written."
 
 
-async def _replace(question: Question, key: bytes, value: bytes | None) -> dict[str, Any]:
-    """Write or delete a key; it keeps its time to live or its lease."""
-    seen = question.get("tag", str)
+async def _unchanged(question: Question, tr: Transaction) -> bytes | None:
+    """The key's value, which must be the one that the page has shown."""
+    present = await tr.get(question.key(), family=question.family)
+    if values.tag_of(present) == question.get("tag", str):
+        return present
+    if present is None:
+        raise RefusedError("conflict", GONE, value=None)
+    msg = "Somebody has changed this key meanwhile. Nothing was written."
+    raise RefusedError("conflict", msg, value=values.shown(present, question.cbor))
+
+
+def _ttl_s(question: Question) -> int | None:
+    return question.get("ttl_s", int) or None
+
+
+async def _replace(question: Question, value: bytes | None) -> dict[str, Any]:
+    """Write a key; None writes its own bytes again. It keeps its TTL or lease, and a missing key gets the TTL asked."""
 
     async def write(tr: Transaction) -> None:
-        present = await tr.get(key, family=question.family)
-        if values.tag_of(present) != seen:
-            msg = f"Somebody has {'deleted' if present is None else 'changed'} this key meanwhile. Nothing was written."
-            raise RefusedError("conflict", msg, value=None if present is None else values.shown(present, question.cbor))
-        if value is None:
-            tr.delete(key, family=question.family)
+        if (present := await _unchanged(question, tr)) is not None:
+            tr.set(question.key(), present if value is None else value, family=question.family, keep_ttl=True)
+        elif value is not None:
+            tr.set(question.key(), value, family=question.family, ttl_s=_ttl_s(question))
         else:
-            tr.set(key, value, family=question.family, keep_ttl=True)
+            invalid("A key needs a value.")
 
     await question.client.run(write, attempts=5)
     return {}
 
 
 async def save(question: Question) -> dict[str, Any]:
-    """Give a key what was typed."""
-    return await _replace(
-        question, question.key(), values.stored(question.text("form"), question.text("text"), question.cbor)
-    )
-
-
-async def delete(question: Question) -> dict[str, Any]:
-    """Delete a key."""
-    return await _replace(question, question.key(), None)
+    """Give a key what was typed. If nothing was, it keeps its bytes, such as the spaces in its JSON."""
+    if question.get("untouched", bool):
+        return await _replace(question, None)
+    return await _replace(question, values.stored(question.text("form"), question.text("text"), question.cbor))
 
 
 async def put_back(question: Question) -> dict[str, Any]:
     """Give a key the value that it had at a version."""
-    return await _replace(question, question.key(), await history.stored_at(question))
+    return await _replace(question, await history.stored_at(question))
+
+
+async def delete(question: Question) -> dict[str, Any]:
+    """Delete a key."""
+
+    async def write(tr: Transaction) -> None:
+        await _unchanged(question, tr)
+        tr.delete(question.key(), family=question.family)
+
+    await question.client.run(write, attempts=5)
+    return {}
+
+
+async def expire(question: Question) -> dict[str, Any]:
+    """Set or remove a key's TTL, whatever its value is. The key leaves its lease, so the page must have shown that."""
+    (found,) = await question.inspector.describe([question.key()])
+    if found.lease_id and found.lease_id != question.get("lease", int):
+        raise RefusedError("conflict", "Somebody has bound this key to a lease meanwhile. Nothing was written.")
+    if not await question.client.expire(question.key(), _ttl_s(question), family=question.family):
+        raise RefusedError("conflict", GONE)
+    return {}
 
 
 async def create(question: Question) -> dict[str, Any]:
@@ -63,8 +92,7 @@ async def create(question: Question) -> dict[str, Any]:
     except Exception as problem:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         invalid(f"This is no key: {problem}")
     value = values.stored(question.text("form"), question.text("text"), question.cbor)
-    ttl_s = question.get("ttl_s", int) or None
-    if not await question.client.set_if_absent(key, value, family=question.family, ttl_s=ttl_s):
+    if not await question.client.set_if_absent(key, value, family=question.family, ttl_s=_ttl_s(question)):
         invalid("There is such a key already.")
     return {"key": key.hex()}
 

@@ -94,15 +94,15 @@ async def _beginning(
 
 
 async def key(question: Question) -> dict[str, Any]:
-    """One key with its value, or None."""
+    """One key with its value, or None. The value is that of the version, at which the page ends the key's history."""
     wanted, version = question.key(), await question.version()
+    value = await question.inspector.value(wanted, version)
     (found,) = await question.inspector.describe([wanted])
-    value = values.shown(found.value, question.cbor) if found.found else None
     return {
         "version": version,
         "home": _home(question),
         "path": tree.path(wanted, question.home),
-        "value": value,
+        "value": None if value is None else values.shown(value, question.cbor),
         **lifetime(found),
     }
 

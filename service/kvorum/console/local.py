@@ -9,6 +9,7 @@ import secrets
 import signal
 import socket
 import sys
+import time
 import warnings
 from dataclasses import replace
 from pathlib import Path
@@ -21,8 +22,10 @@ from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.console.web import add_console
 from kvorum.observe.callers import Callers
 from kvorum.status.advice import Options
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.database.aio import open_database
 from kvorum_client.database.values.codecs import codec_named
+from kvorum_client.errors import KvorumError, PermissionDeniedError
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 
 if TYPE_CHECKING:
@@ -37,6 +40,8 @@ HOST: Final = "127.0.0.1"
 SOCKETS: Final = Path("/proc/net/tcp")
 """Linux lists there who owns each connection."""
 TIMEOUT_S: Final = 4.0
+RIGHTS_S: Final = 60.0
+"""How long it is known whether the URL's user may write. Each refusal is a line in a node's audit log."""
 
 
 class LocalSource:
@@ -60,6 +65,7 @@ class LocalSource:
         self.code = None if _lists_sockets() else secrets.token_urlsafe(16)
         """What a browser has to show where the system does not say whose it is."""
         self._callers = Callers()
+        self._may_write, self._ask_rights_at = True, 0.0
 
     def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:  # noqa: ARG002 - all is data
         """See `Source`."""
@@ -91,6 +97,18 @@ class LocalSource:
     async def readable(self, session: Session, family: str | None) -> list[Span]:  # noqa: ARG002 - as above
         """The subspace of the URL."""
         return [(self.home, self.home + BEHIND_ALL if self.home else END)]
+
+    async def writable(self, session: Session, family: str | None) -> list[Span]:
+        """The same, unless the URL's user may write nothing at all. A node tells a client no more of its grants."""
+        if time.monotonic() > self._ask_rights_at:
+            try:
+                await Inspector(self._client).judge(self._client.transaction())
+            except KvorumError as problem:  # after any other error, an edit will show what is wrong
+                self._may_write = not isinstance(problem, PermissionDeniedError)
+            else:
+                self._may_write = True
+            self._ask_rights_at = time.monotonic() + RIGHTS_S
+        return await self.readable(session, family) if self._may_write else []
 
     async def close(self) -> None:
         """See `Source`."""

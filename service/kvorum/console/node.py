@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.app import reports
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.observe.callers import NOBODY, Callers
+from kvorum.security.accounts import Right
 from kvorum.status.advice import Options
 from kvorum.status.page import state_of
 from kvorum.thrift.connection import Connection
@@ -152,14 +153,20 @@ class NodeSource:
 
     async def readable(self, session: Session, family: str | None) -> list[Span]:
         """Those of the user's grants. Without any, all keys: then the node says why it refuses them."""
+        return await self._granted(session, Right.READ, family) or [(b"", END)]
 
-        async def granted() -> list[Span]:
+    async def writable(self, session: Session, family: str | None) -> list[Span]:
+        """Those of the user's grants."""
+        return await self._granted(session, Right.WRITE, family)
+
+    async def _granted(self, session: Session, right: str, family: str | None) -> list[Span]:
+        async def read() -> list[Span]:
             access = self._server.edge.access
             rights = access.rights_of(session.user or access.user_of())
-            spans = () if rights is None else rights.readable((family or "").encode())
-            return [(begin, end or END) for begin, end in spans] or [(b"", END)]
+            spans = [(b"", END)] if rights is None else rights.granted(right, (family or "").encode())
+            return [(begin, end or END) for begin, end in spans]
 
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(granted(), self._server.loop))
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(read(), self._server.loop))
 
     async def close(self) -> None:
         """See `Source`."""

@@ -78,6 +78,11 @@ class Question:
         """The parts of a range that the user may read; if there is none, all of it, which the node then refuses."""
         return within(await self.source.readable(self.session, family), *span) or [span]
 
+    async def writable(self, span: Span) -> str:
+        """How much of a range the user may write: all, some or none."""
+        parts = within(await self.source.writable(self.session, self.family), *span)
+        return "all" if parts == [span] else "some" if parts else "none"
+
     async def version(self) -> int:
         """One that shows all acknowledged writes."""
         return await self.client.get_read_version(consistency="read_index")

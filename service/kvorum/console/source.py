@@ -86,5 +86,8 @@ class Source(Protocol):
     async def readable(self, session: Session, family: str | None) -> list[Span]:
         """Where to look for keys, in order: a range that is not wholly allowed is refused as a whole."""
 
+    async def writable(self, session: Session, family: str | None) -> list[Span]:
+        """Where to offer edits, in order. It grants nothing: the node checks each write."""
+
     async def close(self) -> None:
         """End the sessions."""

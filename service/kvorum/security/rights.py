@@ -138,9 +138,9 @@ class Rights:
             return end
         return cut if self.range(right, family, begin, end) else end
 
-    def readable(self, family: bytes) -> list[tuple[bytes, bytes | None]]:
-        """The ranges of a family that may be read, in order."""
-        parts = (self._spans[Right.READ].get(family, NOTHING), self._everywhere[Right.READ])
+    def granted(self, right: str, family: bytes) -> list[tuple[bytes, bytes | None]]:
+        """The ranges of a family that may be read, or written, in order."""
+        parts = (self._spans[right].get(family, NOTHING), self._everywhere[right])
         joined = Spans(span for part in parts for span in zip(part.begins, part.ends, strict=True))
         return list(zip(joined.begins, joined.ends, strict=True))
 
