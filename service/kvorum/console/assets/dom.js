@@ -41,12 +41,31 @@ function create(parent, { tag }) {
   return tag === "svg" || parent.namespaceURI === SVG ? document.createElementNS(SVG, tag) : document.createElement(tag);
 }
 
+/** A button or a form whose handler returns a promise rests until that has settled. `disabled` would take its focus. */
+const oneAtATime = (handler) => async (event) => {
+  const button = event.currentTarget.querySelector("button:not([type])") ?? event.currentTarget;
+  if (button.hasAttribute("aria-disabled")) return event.preventDefault();
+  const work = handler(event);
+  if (!(work instanceof Promise)) return;
+  button.setAttribute("aria-disabled", true);
+  await work.finally(() => button.removeAttribute("aria-disabled"));
+};
+
+// A double click, or a key that is held, is one press: a quick answer may have put another button in that place.
+function ignore(event) {
+  event.preventDefault();
+  event.stopPropagation();
+}
+addEventListener("click", (event) => event.detail > 1 && event.target.closest("button") && ignore(event), true);
+addEventListener("keydown", (event) => event.repeat && event.key === "Enter" && event.target.matches("button, input") && ignore(event), true);
+
 function update(node, drawn) {
   const before = node.drawn?.props;
   for (const name of Object.keys({ ...before, ...drawn.props })) {
     const value = drawn.props[name];
     if (name === "key" || name === "mounted" || value === before?.[name]) continue;
     if (name === "checked") node.checked = value;
+    else if (name === "onclick" || name === "onsubmit") node[name] = value ? oneAtATime(value) : null;
     else if (name.startsWith("on")) node[name] = value ?? null;
     else if (value == null || (value === false && !name.startsWith("aria-"))) node.removeAttribute(name);
     else node.setAttribute(name, value);

@@ -133,7 +133,7 @@ function create({ folder, family }, { home, path, cbor }) {
       ? 'Type CBOR as JSON, in which a string has "quotes". Programs with values=cbor read no other form.'
       : 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
-  confirm("New key", "Create", content, async (typed) => {
+  return confirm("New key", "Create", content, async (typed) => {
     const { key } = await ask("create", { ...typed, raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
     location.hash = link("key", { key, family });
     return "The key was created.";
@@ -150,7 +150,7 @@ async function clear({ folder, family }, path) {
     h("p", names(path), " has ", h("strong", many), ". All keys will be deleted, including keys that are written before you confirm."),
     field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
   ];
-  confirm("Delete this subspace?", `Delete ${many}`, content, async () => {
+  return confirm("Delete this subspace?", `Delete ${many}`, content, async () => {
     await ask("clear", { folder, family });
     location.hash = link("keys", { folder: path.at(-2)?.folder, family });
     return "The subspace was deleted.";

@@ -110,34 +110,42 @@ export const pager = (view, fields, next, text = "Next page") =>
 
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
 
-/** Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown. */
+/**
+ * Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown.
+ * The promise lasts until the dialog is closed and its request has ended, so a button that returns it rests that long.
+ */
 export function confirm(title, verb, content, act) {
-  const dialog = { error: null, isBusy: false };
-  const close = () => document.querySelector("dialog")?.close();
-  async function submit(event) {
-    event.preventDefault();
-    if (dialog.isBusy) return;
-    dialog.isBusy = true;
+  const dialog = { node: null, error: null, request: null };
+  const close = () => dialog.node.close();
+  async function send(fields) {
     try {
-      const notice = await act(Object.fromEntries(new FormData(event.target)));
+      const notice = await act(fields);
       close();
       notify(notice);
     } catch (error) {
-      Object.assign(dialog, { error, isBusy: false });
-      state.draw();
+      dialog.error = error;
+      dialog.node.open ? state.draw() : notify(error.text);
     }
   }
-  const onclose = () => {
-    state.dialog = null;
+  function submit(event) {
+    event.preventDefault();
+    return (dialog.request = send(Object.fromEntries(new FormData(event.target))));
+  }
+  const mounted = (node) => (dialog.node = node).showModal();
+  return new Promise((end) => {
+    function onclose() {
+      state.dialog = null;
+      state.draw();
+      end(dialog.request);
+    }
+    state.dialog = () =>
+      h("dialog", { key: dialog, "aria-labelledby": "question", mounted, onclose },
+        h("form.stack", { onsubmit: submit },
+          h("h2", { id: "question" }, title),
+          h("div.stack", content),
+          h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
+          h("div.tools.end", button(verb ? "Go back" : "Close", close),
+            verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
     state.draw();
-  };
-  state.dialog = () =>
-    h("dialog", { key: dialog, "aria-labelledby": "question", mounted: (node) => node.showModal(), onclose },
-      h("form.stack", { onsubmit: submit },
-        h("h2", { id: "question" }, title),
-        h("div.stack", content),
-        h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
-        h("div.tools.end", button(verb ? "Cancel" : "Close", close),
-          verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
-  state.draw();
+  });
 }

@@ -53,3 +53,38 @@ def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
     ops.shows("No name has this prefix")
     assert [each.name for each in app.list_schedules() if each.paused] == ["nightly"]
     assert (app.queue().stats().waiting, "run-schedule" in logs()) == (2, True)
+
+
+def test_no_button_acts_twice(ops, root):
+    """Not while its request runs, be it a plain button or a dialog's; nor by a double click whose answer is quick."""
+    app, held = kvorum.Tasks(root / "clicked"), []
+    app.set_schedule("daily", app.task(name="report")(lambda: None), every=100 * 86_400)
+    ops.page.goto(f"{ops.address}#/schedules?app=t{app.store.space.prefix.hex()}")
+    ops.allow_edits()
+
+    def press_twice(button, request):
+        ops.page.route(f"**/api/{request}", lambda route: held.append(route))
+        with ops.page.expect_request(f"**/api/{request}"):
+            button.press("Enter")
+        button.press("Enter")
+        with ops.page.expect_response("**/api/schedules"):
+            pass
+        (route,) = held
+        held.clear()
+        route.continue_()
+
+    press_twice(ops.button("Run now"), "run-schedule")
+    ops.shows("A job was enqueued")
+
+    ops.button("Pause").hover()
+    for clicks in (1, 2):
+        expect(ops.rows.get_by_role("button", disabled=True)).to_have_count(0)
+        ops.page.mouse.down(click_count=clicks)
+        ops.page.mouse.up(click_count=clicks)
+        expect(ops.button("Resume")).to_be_enabled()
+
+    ops.button("Remove").click()
+    press_twice(ops.dialog.get_by_role("button", name="Remove"), "forget-schedule")
+    ops.shows("The schedule was removed")
+    changes = [name for url in ops.requests if (name := url.rpartition("/")[2]).endswith("-schedule")]
+    assert (changes, app.queue().stats().waiting) == (["run-schedule", "pause-schedule", "forget-schedule"], 1)
