@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+import re
 import traceback
 from typing import Final
 
 ERROR_CHARACTERS: Final = 2000
 CUT: Final = "\n[... cut ...]\n"
+
+_AFTER_CAUSE: Final = re.compile(
+    rf"\n\n(?:The above exception was|During handling of the above) .*:\n\n|{re.escape(CUT)}(?=  File )"
+)
+_HEADER: Final = re.compile(r"^(?:  \+ Exception Group )?Traceback\b.*:\n", re.MULTILINE)
+_UNINDENTED: Final = re.compile(r"^(?:  \| )?(?!\[\.\.\. cut)(\S.*)", re.MULTILINE)
 
 
 def describe(error: object) -> str:
@@ -22,6 +29,12 @@ def describe(error: object) -> str:
         text = f"{shortened(causes, ERROR_CHARACTERS - len(own) - 2)}\n\n{own}"
     # A file's name may hold a lone surrogate, which no log or terminal could write.
     return shortened(text, ERROR_CHARACTERS).encode(errors="replace").decode()
+
+
+def headline(error: str) -> str:
+    """The type of the exception that ended a job, and the first line of its message. Of other text, the first line."""
+    own = _HEADER.split(_AFTER_CAUSE.split(error)[-1], maxsplit=1)[-1]
+    return found[1] if (found := _UNINDENTED.search(own)) else own.strip().partition("\n")[0]
 
 
 def _joined(error: traceback.TracebackException, *, chain: bool) -> str:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import keys, tree, values
 from kvorum.console.question import invalid
 from kvorum_client._api.inspection import Inspector
+from kvorum_client._jobs.tracebacks import headline
 from kvorum_client.celery.inspection import COUNTERS, CeleryQueue
 from kvorum_client.database import AsyncDatabase
 from kvorum_client.database.locks.aio import ELECTION, LOCK, SEMAPHORE, SUBSCRIPTION
@@ -77,12 +78,14 @@ async def locks(question: Question) -> dict[str, Any]:
         found += part
         if has_more := has_more or len(found) > PLACES_MAX:
             break
-    following = None
-    if has_more:  # the last line may go on: leave it to the next page, or its rest out if it fills this one
+    following, left_out = None, 0
+    if has_more:  # the last line may go on: leave it to the next page, or only count its rest if it fills this one
         last = _place(found[-1])
         line = found[-1] if last is None else found[-1][: len(last[0]) + 1]
         before = [key for key in found if key < line]
         found, following = (before, line) if before else (found, line + (b"\0" if last is None else b"\xff"))
+        if not before:
+            left_out, _ = await inspector.count(found[-1] + b"\0", following, version, keys.COUNTED_KEYS)
     lines: dict[tuple[bytes, str], list[dict[str, Any]]] = {}
     for key, details in zip(found, await inspector.describe(found), strict=False):
         if (place := _place(key)) is not None and details.found:
@@ -91,7 +94,8 @@ async def locks(question: Question) -> dict[str, Any]:
                 {"who": _holder(details.value), "token": token, **keys.lifetime(details)}
             )
     rows = [
-        {"path": tree.path(name, question.home), "kind": kind, "line": each} for (name, kind), each in lines.items()
+        {"path": tree.path(name, question.home), "kind": kind, "line": each, "length": len(each) + left_out}
+        for (name, kind), each in lines.items()
     ]
     return {"rows": rows, "next": following and following.hex()}
 
@@ -175,6 +179,7 @@ async def dead_letters(question: Question) -> dict[str, Any]:
             "attempts": job.attempt,
             "due_at": job.due_at,
             "error": job.error,
+            "headline": headline(job.error or ""),
             **({"task": json.loads(job.value)} if celery else values.preview(job.value, question.cbor)),
         }
         for job in jobs

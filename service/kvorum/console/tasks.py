@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import tree, values
 from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
+from kvorum_client._jobs.tracebacks import headline
 from kvorum_client.database.values.codecs import CODECS
 from kvorum_client.subspace import Subspace
 from kvorum_client.tasks._stored import damage, joins, schema, tally, totals
@@ -82,6 +83,7 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
     fields |= {
+        "headline": headline(fields["error"] or ""),
         "run_s": info.run_s,
         "after": len(info.after),
         "held": info.state == "delayed" and "held" in info._record,  # noqa: SLF001 - of kvorum
@@ -159,7 +161,7 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
     if (info := await store.info(tr, question.text("id"))) is None:
         return {"job": None}
     names = [each.name for each in await store.workers(tr) if each.id == info.worker]
-    errors = [(int(number), at and float(at), str(error)) for number, at, error in info.errors]
+    errors = [(int(number), at and float(at), str(error), headline(str(error))) for number, at, error in info.errors]
     more: dict[str, Any] = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
     more |= {"starts": info.starts, "interruptions": info.interruptions}
     more["meta"] = json.dumps(info.meta, ensure_ascii=False, indent=2) if info.meta else None

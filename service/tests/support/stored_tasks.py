@@ -18,7 +18,8 @@ async def busy_app(db, name="mail"):
     @app.task(name=name, queue=name, attempts=1)
     async def work(how, text=name):
         if how == "fail":
-            raise ValueError(text)
+            message = f"{text}\nand a second line"
+            raise ValueError(message)
         if how == "hang":
             await asyncio.Event().wait()
         return {"sent": text}

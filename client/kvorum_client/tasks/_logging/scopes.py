@@ -8,6 +8,7 @@ import sys
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._jobs.tracebacks import headline
 from kvorum_client.tasks._stored.records import JobInfo
 from kvorum_client.tasks._stored.store import inline
 from kvorum_client.toolkit import codec_named
@@ -171,6 +172,6 @@ def mark_span(outcome: Outcome, problem: BaseException) -> None:
 
         present = trace.get_current_span()
         present.set_attribute("error.type", (outcome.error_type or "").removeprefix("builtins."))
-        present.set_status(trace.StatusCode.ERROR, outcome.error.rpartition("\n")[2])
+        present.set_status(trace.StatusCode.ERROR, headline(outcome.error))
         with contextlib.suppress(Exception):  # its __str__ may raise
             present.record_exception(problem)

@@ -2,34 +2,42 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager, preview, table,
+  action, badge, card, confirm, count, counted, duration, editsHint, empty, heading, link, loaded, names, pager, preview, table,
 } from "./parts.js";
-import { ask, insist, notify, poll, repeat, resource, state } from "./state.js";
+import { ask, insist, notify, poll, repeat, resource } from "./state.js";
 
 const WAITERS_SHOWN = 8;
 
 export function locksView(fields, signal) {
   const locks = poll(signal, 2, () => ask("locks", fields));
   const who = (place) => h("li", h("bdi", place.who), h("div.muted", `lease ${place.lease}`));
-  const line = (places) =>
-    h("ol.line", places.slice(0, WAITERS_SHOWN).map(who), places.length > WAITERS_SHOWN && h("li.muted", "and more"));
-  // The number of a semaphore's permits is known to its programs alone.
-  const row = ({ path, kind, line: [first, ...rest] }) => ({
+  const line = (places, length) => [
+    h("ol.line", places.slice(0, WAITERS_SHOWN).map(who)),
+    length > WAITERS_SHOWN && h("div.muted", `and ${count(length - WAITERS_SHOWN)} more`),
+  ];
+  const lockRow = ({ path, kind, line: [first, ...rest], length }) => ({
     cells: [
-      [names(path), kind !== "semaphore" && h("div.muted", `fencing token ${first.token}`)],
+      [names(path), h("div.muted", `fencing token ${first.token}`)],
       badge("neutral", kind),
-      kind === "semaphore"
-        ? [line([first, ...rest]), h("div.muted", "In order of request; the first ones hold the permits.")]
-        : [h("bdi", first.who), h("div.muted", `lease ${first.lease} · TTL ${duration(first.ttl_s)}`)],
-      kind !== "semaphore" && rest.length ? line(rest) : h("span.muted", kind === "semaphore" ? "–" : "nobody"),
+      [h("bdi", first.who), h("div.muted", `lease ${first.lease} · TTL ${duration(first.ttl_s)}`)],
+      rest.length ? line(rest, length - 1) : h("span.muted", "nobody"),
     ],
   });
-  const draw = ({ rows, next }) => card(null, null,
-    rows.length
-      ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row))
-      : empty("Nobody holds a lock", "Only the subspaces that you may read were searched. A program takes a lock with db.lock(name)."),
-    rows.length > 0 && h("p.muted.foot", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE --url URL")),
-    pager("locks", fields, next));
+  const semaphoreRow = (each) => ({ cells: [names(each.path), count(each.length), line(each.line, each.length)] });
+  function draw({ rows, next }) {
+    const semaphores = rows.filter(({ kind }) => kind === "semaphore");
+    const others = rows.filter(({ kind }) => kind !== "semaphore");
+    return [
+      !rows.length && card(null, null,
+        empty("Nobody holds a lock", "Only the subspaces that you may read were searched. A program takes a lock with db.lock(name).")),
+      others.length > 0 && card(null, null, table(["Name.title", "Kind", "Held by", "Waiting"], others.map(lockRow))),
+      semaphores.length > 0 && card("Semaphores", null,
+        table(["Name.title", "Hold or wait.num", "In order of request"], semaphores.map(semaphoreRow)),
+        h("p.muted.foot", "With N permits, the first N hold one, and the others wait. Only the semaphore's programs know N.")),
+      rows.length > 0 && h("p.muted", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE --url URL")),
+      pager("locks", fields, next),
+    ];
+  }
   const about = "Locks, semaphores and elections: who holds them, and who waits.";
   return { main: locks, draw: () => [heading("Locks", about), loaded(locks, draw)] };
 }
@@ -68,7 +76,7 @@ export function queuesView({ folder }, signal) {
     queues.length
       ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
           queues.map((each) => queueRow(each, stats.get(each.queue))))
-      : empty("No queues", "A program creates a queue with kvorum.Queue(db, name). Celery's queues appear here too."),
+      : empty(complete ? "No queues" : "No queues found so far", "A program creates a queue with kvorum.Queue(db, name). Celery's queues appear here too."),
     queues.some((each) => each.celery) && h("p.muted.foot", "For Celery, Running counts the messages that workers hold, including prefetched tasks and countdowns."),
     apps.length > 0 && h("p.muted.foot", "The queues of tasks have ", h("a", { href: link("tasks", { folder }) }, "a view of their own"), "."),
     !complete && h("p.muted.foot", "Some subspaces were not searched. If you miss a queue, open its subspace under Keys."));
@@ -118,7 +126,7 @@ export function deadLettersView(fields, signal) {
     key: job.id,
     cells: [
       [subject(job), h("div.mono.muted", job.task?.id || job.id)],
-      job.task ? h("bdi", job.error) : h("details", h("summary", h("bdi", job.error?.split("\n").at(-1) || "no reason was given")), h("pre.trace", job.error)),
+      job.task ? h("bdi", job.error) : h("details", h("summary", h("bdi", job.headline || "no reason was given")), h("pre.trace", job.error)),
       count(job.attempts),
       job.due_at ? `${duration(Date.now() / 1000 - job.due_at)} ago` : "–",
       h("div.tools.end", action("Retry", () => retry(job)), action("Discard", () => discard(job), { class: "danger" })),
@@ -132,7 +140,7 @@ export function deadLettersView(fields, signal) {
         : empty("No dead letters", "No job of this queue has failed permanently."),
       pager("dead-letters", fields, next)),
   ];
-  const hint = () => `${letters.data?.celery ? "Messages that Celery's broker has set aside" : "Jobs whose last attempt has failed"}.${state.editing ? "" : " Allow edits to retry them."}`;
+  const hint = () => [letters.data?.celery ? "Messages that Celery's broker has set aside." : "Jobs whose last attempt has failed.", editsHint("retry them")];
   const tools = () => letters.data?.rows.length > 1 && action("Retry this page", () => retryAll(letters.data.rows));
   return { main: letters, draw: () => [heading("Dead letters", hint(), tools()), loaded(letters, draw)] };
 }

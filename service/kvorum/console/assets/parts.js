@@ -48,10 +48,19 @@ export const banner = (tone, ...content) => h("div.banner", { class: tone }, ico
 /** A button that changes data; it is there only while edits are allowed. */
 export const action = (text, onclick, more) => state.editing && button(text, onclick, more);
 
+/** A sentence about the switch, for those who could use it. */
+export const editsHint = (purpose) => state.isWritable && !state.editing && ` Allow edits to ${purpose}.`;
+
 /** The address of a view. What follows the # stays in the browser, and so out of every log. */
 export function link(view, fields = {}) {
   const query = new URLSearchParams(Object.entries(fields).filter(([, value]) => value)).toString();
   return `#/${view}${query && "?"}${query}`;
+}
+
+/** Open a view; anew, if it is the one that is shown. */
+export function visit(address) {
+  if (location.hash === address) dispatchEvent(new HashChangeEvent("hashchange"));
+  else location.hash = address;
 }
 
 export const heading = (title, text, ...tools) =>

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, banner, button, bytes, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager,
+  action, badge, banner, button, bytes, card, confirm, count, counted, duration, editsHint, empty, heading, link, loaded, names, pager,
   preview, rounded, table, taskName,
 } from "./parts.js";
 import { ask, insist, notify, poll, state } from "./state.js";
@@ -21,7 +21,6 @@ const CHANGES = {
 
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
 const place = (path, home = []) => (home.length + path.length ? names([...home, ...path]) : "no subspace");
-const lastLine = (error) => error.trim().split("\n").at(-1);
 export const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
 const attempts = (job) => (job.attempts_max === null ? job.attempts : `${job.attempts} of ${job.attempts_max}`);
 
@@ -69,11 +68,11 @@ export function section(view, request, fields, signal, draw, asked = { from: Num
   let list = app && watch();
   const here = () => ({ ...fields, app, from: null, queue: null });
   const tab = (name, title, current, to) => h("li", h("a", { href: link(name, { ...here(), ...to }), "aria-current": current ? "page" : null }, title));
-  const none = () => card(null, null, empty("No tasks", "A program defines tasks with kvorum.Tasks(). Celery's tasks are under Queues."));
+  const none = () => card(null, null, empty(search.data.complete ? "No tasks" : "No tasks found so far", "A program defines tasks with kvorum.Tasks(). Celery's tasks are under Queues."));
   return {
     get main() { return list ?? search; },
     draw: () => [
-      heading("Tasks", list?.data ? ["In ", place(list.data.path, list.data.home), state.editing ? "." : ". Allow edits to retry, cancel or pause."] : "Functions that workers run.",
+      heading("Tasks", list?.data ? ["In ", place(list.data.path, list.data.home), ".", editsHint("retry, cancel or pause")] : "Functions that workers run.",
         app && jobSearch(app)),
       search.data?.apps.length > 1 &&
         h("ul.sections", { "aria-label": "Subspaces" }, search.data.apps.map((each) => tab(view, place(each.path, list?.data?.home), each.app === app, { app: each.app }))),
@@ -163,7 +162,7 @@ export function jobsView(fields, signal) {
         h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", taskName(job.task))), call(job))),
       job.state === "done" ? job.result && preview(job.result) : [
         job.state === "running" && job.progress && h("div", h("bdi.preview", job.progress)),
-        job.error && h("bdi.preview.critical", lastLine(job.error)),
+        job.error && h("bdi.preview.critical", job.headline),
       ],
       attempts(job),
       job.state === "done" ? (job.run_s === null ? `≤ ${exact(job.finished_at - job.started_at)}` : exact(job.run_s)) : job.priority,
@@ -213,14 +212,14 @@ export function jobsView(fields, signal) {
         rows.length
           ? table(["Task.title.call", `${isDone ? "Result" : jobState === "running" ? "Progress, last error" : "Last error"}.outcome`, "Attempts.num", `${isDone ? "Took" : "Priority"}.num`, `${timeTitle}.num`],
               rows.map((job) => row(job, now)))
-          : empty(`No ${jobState} jobs`, (fields.text || fields.task) && `None ${next ? "of these 1,000 " : ""}${fields.text ? "matches the filter" : "is of this task"}. `,
+          : empty(next ? "No match so far" : `No ${jobState} jobs`, (fields.text || fields.task) && `None ${next ? "of these 1,000 " : ""}${fields.text ? "matches the filter" : "is of this task"}. `,
               next && button(isSearching ? "Searching…" : "Search on", () => searchOn(next), { disabled: isSearching })),
         ["done", "cancelled"].includes(jobState) && h("p.muted.foot", !fields.task && "The count is an all-time total. ", "A job is listed for as long as its task keeps it."),
         pager("jobs", fields, next)),
     ];
   }
   const tools = () => found.data && [pauseAction(found, app, found.data.stats), jobSearch(app)];
-  return { main: found, draw: () => [heading("Jobs", !state.editing && "Allow edits to retry, cancel or pause.", tools()), loaded(found, draw)] };
+  return { main: found, draw: () => [heading("Jobs", editsHint("retry, cancel or pause"), tools()), loaded(found, draw)] };
 }
 
 export function jobView({ app, id }, signal) {
@@ -259,8 +258,8 @@ export function jobView({ app, id }, signal) {
       job.progress && card("Progress", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Progress" }, job.progress)),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
       job.earlier.length > 0 && card("Earlier errors", job.failures > job.earlier.length + 1 && h("span.muted", `of ${counted(job.failures, "failure")}`),
-        job.earlier.map(([number, at, error]) => h("details.foot", { key: number },
-          h("summary", `Failure ${number}`, at && [", ", when(at, now)], ": ", h("bdi", lastLine(error))),
+        job.earlier.map(([number, at, error, headline]) => h("details.foot", { key: number },
+          h("summary", `Failure ${number}`, at && [", ", when(at, now)], ": ", h("bdi", headline)),
           h("pre.value-box", { tabindex: 0, role: "group", "aria-label": `Failure ${number}` }, error)))),
       h("div.split.halves", value("Arguments", job.arguments, true), value("Result", job.result)),
     ];
