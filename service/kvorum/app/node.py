@@ -153,7 +153,8 @@ class Node:
         self.pauses = CollectorPauses()
         self.backups = BackupRecord(self.executor, self.consensus.standing, self.log)
         status, sizes = partial(reports.status, self), partial(reports.sizes, self)
-        self._overview = Overview(self.consensus, self.server.edge, status, sizes, self.cache.leader.caches)
+        http = {"port": settings.http_port, "tls": self.encryption is not None}
+        self._overview = Overview(self.consensus, self.server.edge, status, sizes, self.cache.leader.caches, http)
         self._connect_parts()
         self.started = False
         """Whether the ports are open. The log may still be replayed: readiness tells."""

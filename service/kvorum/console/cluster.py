@@ -20,6 +20,7 @@ from kvorum.status.problems import diagnose
 from kvorum.status.survey import Survey, knowledge
 from kvorum_client import KvorumError
 from kvorum_client._api.inspection import Inspector
+from kvorum_idl.endpoints import HTTP_PORT_DISTANCE, join_endpoint, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -99,6 +100,8 @@ class ClusterView:
         self._others: set[str] = set()
         """Members that are asked beside the source's endpoints."""
         self._flaw = ""
+        self._own_id: int | None = None
+        """Of the node that serves this console."""
         self._asking = asyncio.Lock()
         self._view: dict[str, Any] = {}
         self._viewed_at = -math.inf
@@ -115,7 +118,7 @@ class ClusterView:
     async def _pages(self, fresh: set[int]) -> dict[int, Page]:
         pages = {node_id: self._answers[node_id].page for node_id in fresh}
         if pages and (own := await self._source.own_state()) and own["node_id"] in pages:
-            page = pages[own["node_id"]]
+            self._own_id, page = own["node_id"], pages[own["node_id"]]
             page |= own | {"kubernetes": page.get("kubernetes", {}) | own.get("kubernetes", {})}
         return pages
 
@@ -217,6 +220,7 @@ class ClusterView:
         row = {
             "id": node.node_id,
             "endpoint": node.seat["client_endpoint"],
+            "console": self._console_of(node),
             "voter": node.seat["voter"],
             "health": _health(node) if is_current else "down",
             "failed": node.failed if is_fresh else [],
@@ -231,6 +235,17 @@ class ClusterView:
             row |= {"role": status.role, "release": status.server_version, "uptime_s": status.uptime_seconds}
             row |= {"bytes": overview.get("bytes"), "withholds": answer.withholds}
         return row
+
+    def _console_of(self, node: Node) -> str | None:
+        """The address of another node's console. A node that has not said has the default port, and TLS like others."""
+        if self._source.is_embedded or node.node_id == self._own_id or not node.seat["client_endpoint"]:
+            return None
+        host, port = split_endpoint(node.seat["client_endpoint"])
+        told = {node_id: answer.overview["http"] for node_id, answer in self._answers.items() if "http" in answer.overview}
+        default = {"port": max(0, port - HTTP_PORT_DISTANCE), "tls": any(each["tls"] for each in told.values())}
+        http = told.get(node.node_id, default)
+        scheme = "https" if http["tls"] else "http"
+        return f"{scheme}://{join_endpoint(host, http['port'])}/console/" if http["port"] else None
 
     def _traffic(self) -> list[list[float | None] | None]:
         """The sums of the nodes' rates, and the worst of their latencies; the newest last. No clocks are compared."""

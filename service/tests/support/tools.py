@@ -26,6 +26,7 @@ PROGRAMS = {
     "git": "apt install git",
     "go": "install Go 1.26, or run .ci/languages, which needs micromamba",
     "helm": CONDA,
+    "nginx": "apt install nginx, and put /usr/sbin on the PATH",
     "node": "apt install nodejs",
     "npm": "apt install npm",
     "prometheus": "apt install prometheus",

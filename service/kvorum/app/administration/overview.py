@@ -51,9 +51,12 @@ class Overview:
         status: Callable[[], Page],
         sizes: Callable[[], Mapping[str, int]],
         caches: Caches,
+        http: Mapping[str, object],
     ) -> None:
         self._consensus, self._edge, self._status, self._sizes = consensus, edge, status, sizes
         self._caches = caches
+        self._http = http
+        """Where this node serves its console: the ``port``, if there is one, and whether it has ``tls``."""
         # A watch mostly waits, and status calls are no traffic.
         kinds = {name: kind for name, kind in METHODS.items() if kind is not CallKind.LOCAL and name != "watch"}
         self._counted = [edge.methods[name] for name in kinds]
@@ -136,6 +139,7 @@ class Overview:
             "archive": _without_texts(status.get("archive")),
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
+            "http": self._http,
             **self._ages(self._consensus.clock(), with_figures=with_figures),
         }
 

@@ -2,14 +2,14 @@
 
 import { byTaskView } from "./by_task.js";
 import { cachesView } from "./caches.js";
-import { clusterView, verdict } from "./cluster.js";
+import { clusterView, otherConsoles, verdict } from "./cluster.js";
 import { deadLettersView, leasesView, locksView, queuesView } from "./coordination.js";
 import { h, patch } from "./dom.js";
 import { keyView } from "./key.js";
 import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
-import { ask, insist, repeat, resource, setToken, state } from "./state.js";
+import { ask, poll, repeat, resource, setToken, state } from "./state.js";
 import { schedulesView } from "./schedules.js";
 import { spaceView } from "./space.js";
 import { jobView, jobsView, tasksView, workersView } from "./tasks.js";
@@ -40,27 +40,45 @@ const THEME = "kvorum theme";
 
 let shown = null;
 let leaving = new AbortController();
+let login = new AbortController();
 let loginError = "";
 let scrolledTo = 0;
 
-function open() {
+/** Show the view that the address names; or the login form in its place, if there is a reason for that. */
+function open(reason) {
   const [name, query] = location.hash.slice(2).split("?");
   const [, title, section, make] = VIEWS.find((view) => view[0] === name) ?? VIEWS[0];
   leaving.abort();
   leaving = new AbortController();
-  shown = { section, title, ...make(Object.fromEntries(new URLSearchParams(query)), leaving.signal) };
+  const view = reason ? { draw: () => loginForm(reason) } : make(Object.fromEntries(new URLSearchParams(query)), leaving.signal);
+  shown = { section, title, ...view };
   state.dialog = null;
   loginError = "";
-  if (state.token && !state.user?.data) state.user = insist(leaving.signal, resource(() => ask("session")));
   state.draw();
 }
 
-/** Everything that was loaded is of the former login. */
-function enter(token) {
+/** Go on with another token, or none. Everything that was loaded is of the former login, and is dropped. */
+function begin(token) {
   setToken(token);
-  state.editing = false;
+  login.abort();
+  login = new AbortController();
   state.editors.clear();
-  state.cluster.load();
+  Object.assign(state, { allowsEdits: false, notice: "", cluster: resource(() => ask("cluster")) });
+  state.session = token ? poll(login.signal, 2, () => checkSession(login.signal)) : null;
+}
+
+/** A token can end at any time, and some views ask nothing that would tell. */
+const checkSession = (signal) =>
+  ask("session").catch((error) => {
+    if (error.code === "login" && !signal.aborted) {
+      begin("");
+      open(error.text);
+    }
+    throw error;
+  });
+
+function enter(token) {
+  begin(token);
   if (shown.section) open();
   else location.hash = link("keys");
 }
@@ -100,7 +118,7 @@ function switchTheme() {
 }
 
 function switchEditing() {
-  state.editing = !state.editing;
+  state.allowsEdits = !state.allowsEdits;
   state.draw();
 }
 
@@ -113,13 +131,13 @@ const focusTitle = () => document.querySelector("h1")?.focus({ preventScroll: tr
 
 function header() {
   const [tone, text] = verdict();
-  const hasEdits = ["keys", "tasks", "queues"].includes(shown.section) && shown.main?.data;
+  const hasEdits = ["keys", "tasks", "queues"].includes(shown.section) && shown.main?.data && state.isWritable;
   return h("header",
     h("a.verdict", { href: link("cluster"), "aria-live": "polite" }, badge(tone + " dot", text)),
     h("bdi.database.mono.muted", { title: databaseName() }, databaseName()),
     h("div.tools",
       hasEdits && button("Allow edits", switchEditing, { class: "switch", role: "switch", "aria-checked": state.editing }),
-      state.user?.data?.user && h("span.user", h("bdi", state.user.data.user)),
+      state.session?.data?.user && h("span.user", h("bdi", state.session.data.user)),
       state.token ? button("Log out", () => enter("")) : state.cluster.data?.login && h("a.button", { href: link("login") }, "Log in"),
       button(icon("theme"), switchTheme, { class: "square", "aria-label": "Switch between light and dark" })));
 }
@@ -135,11 +153,13 @@ state.draw = () => {
   if (!shown) return;
   const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
   const focused = document.activeElement;
+  state.isWritable = shown.main?.data?.writable !== "none";
+  state.editing = state.allowsEdits && state.isWritable;
   document.title = [shown.title, databaseName(), "kvorum"].filter(Boolean).join(" · ");
   patch(document.body, [
     navigation(),
     header(),
-    h("main", h("div.stack", { key: refusal ? "login" : shown }, refusal ? loginForm(refusal.text) : shown.draw())),
+    h("main", h("div.stack", { key: refusal ? "login" : shown }, otherConsoles(), refusal ? loginForm(refusal.text) : shown.draw())),
     h("div.notice", { role: "status" }, state.notice && h("span", state.notice)),
     state.dialog?.(),
   ]);
@@ -159,7 +179,7 @@ addEventListener("hashchange", () => {
   focusTitle();
 });
 if (localStorage.getItem(THEME)) document.documentElement.dataset.theme = localStorage.getItem(THEME);
-state.cluster = resource(() => ask("cluster"));
+begin(state.token);
 // The other views show only one word about the cluster.
 const isDue = () => Date.now() - (state.cluster.askedAt ?? 0) > (shown?.section === "cluster" ? 2000 : 6000);
 repeat(new AbortController().signal, 0.25, () => (isDue() ? state.cluster.load() : null));

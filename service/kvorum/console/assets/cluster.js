@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { badge, banner, bytes, card, count, counted, duration, heading, link, loaded, rounded, table } from "./parts.js";
-import { state } from "./state.js";
+import { NO_SERVER, state } from "./state.js";
 
 const TONES = { healthy: "good", "in contact": "good", "not ready": "warning", sick: "warning", down: "critical" };
 const [WIDTH, HEIGHT] = [300, 80];
@@ -25,6 +25,18 @@ const sentence = (text) =>
 
 const problemBanner = ({ level, runbook: alert, text, way_out: wayOut }) =>
   banner(level, h("div", sentence(text)), h("div.muted", sentence(wayOut), " ", h("a", { href: link("runbooks", { alert }) }, "Runbook")));
+
+/** Where to go on if the server of this page is gone. The links lead to the same view. */
+export function otherConsoles() {
+  const { data, error } = state.cluster;
+  const others = error === NO_SERVER && data?.members.filter((member) => member.console);
+  if (!others?.length) return null;
+  return banner("critical",
+    h("p", NO_SERVER.text, " Try the console of another node", state.token && ", and log in again there", ":"),
+    h("ul", others.map((member) => h("li", `Node ${member.id}: `, h("a", { href: member.console + location.hash }, member.console)))),
+    h("p.muted", "These are the nodes' own addresses, which your browser may not reach or trust. ",
+      "If you came through a port-forward, a tunnel or a proxy, point it at another node. This page then goes on by itself."));
+}
 
 export function clusterView() {
   const pointer = { place: null };

@@ -2,9 +2,9 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table,
+  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table, visit,
 } from "./parts.js";
-import { ask, follow, insist, notify, resource, state } from "./state.js";
+import { ask, follow, loadUntil, notify, resource, state } from "./state.js";
 import { FORMS } from "./value.js";
 
 const CHANGES_SHOWN = 30;
@@ -22,13 +22,9 @@ export function breadcrumbs({ home, path }, family) {
 
 export function keysView(fields, signal) {
   const { folder, family, text, from } = fields;
-  const page = resource(async () => {
-    const listed = await ask("keys", { folder, family, from: text ? null : from });
-    return text ? { ...listed, ...(await ask("search", fields)) } : listed;
-  });
+  const page = text ? search(fields, signal) : resource(() => ask("keys", { folder, family, from }));
   let changes = [];
-  if (text) insist(signal, page);
-  else follow(signal, page, { folder, family }, (news) => {
+  if (!text) follow(signal, page, { folder, family }, (news) => {
     const heard = [...news.events, ...(news.missed ? [{ type: "missed" }] : [])];
     changes = [...heard.map((event) => ({ ...event, at: Date.now() })).reverse(), ...changes].slice(0, CHANGES_SHOWN);
   });
@@ -56,7 +52,7 @@ export function keysView(fields, signal) {
   const draw = (data) => [
     h("div.toolbar", breadcrumbs(data, family), searchForm(fields, !folder)),
     h("div.split", { class: text && "single" },
-      card(null, null, rows(page, fields, changes, sizes), pager("keys", fields, data.next, text && "Search on")),
+      card(null, null, rows(page, fields, changes, sizes), pager("keys", fields, data.rows.length > 0 && data.next, text && "Search on")),
       !text && feed(changes, family, page.error)),
   ];
   const tools = () => page.data && [
@@ -69,10 +65,22 @@ export function keysView(fields, signal) {
   return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
 }
 
+/** It goes on by itself until it has a match, or has searched all keys. */
+function search(fields, signal) {
+  let last = null;
+  const found = resource(async () => {
+    last ??= { ...(await ask("keys", { ...fields, from: null })), next: fields.from, searched: 0 };
+    const more = await ask("search", { ...fields, from: last.next });
+    return (last = { ...last, ...more, searched: last.searched + more.searched });
+  });
+  loadUntil(signal, found, ({ rows, next }) => rows.length > 0 || !next);
+  return found;
+}
+
 function searchForm({ folder, family, text }, isTop) {
   function submit(event) {
     event.preventDefault();
-    location.hash = link("keys", { folder, family, ...Object.fromEntries(new FormData(event.target)) });
+    visit(link("keys", { folder, family, ...Object.fromEntries(new FormData(event.target)) }));
   }
   const labelled = (label) => ({ placeholder: label, "aria-label": label });
   return h("form.tools.search", { role: "search", onsubmit: submit },
@@ -81,11 +89,12 @@ function searchForm({ folder, family, text }, isTop) {
     h("button", "Search"));
 }
 
-function rows(page, { family, text }, changes, sizes) {
+function rows(page, { family, text, from }, changes, sizes) {
   const { rows: found, searched, next } = page.data;
   const fresh = new Set(changes.filter((event) => Date.now() - event.at < FRESH_MS).map(({ path }) => path?.[0]?.key ?? path?.[0]?.folder));
   const scope = text && `Searched ${counted(searched, "key")}${next ? "; there are more." : ", to the end."}`;
-  if (!found.length && text) return empty("Nothing found", scope, " The search looks at names, not at values. * is an ordinary character.");
+  if (!found.length && text && next) return empty("Searching…", scope);
+  if (!found.length && text) return empty(from ? "No further matches" : "Nothing found", scope, " The search looks at names, not at values. * is an ordinary character.");
   if (!found.length) return empty("No keys here", "Keys appear as soon as a program writes them.");
   const row = (each) => {
     const step = each.path.at(-1);

@@ -2,11 +2,10 @@
 
 import { h } from "./dom.js";
 import { button, bytes, card, count, counted, empty, heading, link, loaded, rounded, table } from "./parts.js";
-import { ask, repeat, resource, state } from "./state.js";
+import { ask, loadUntil, resource, state } from "./state.js";
 
 const COLUMNS = ["Part.title", "Where", "Keys.num", "Size.num", "Share.num"];
 const [OTHER, REST, PREFIXES_MAX] = ["other keys", "(the rest)", 20];
-const RETRY_MS = 2000;
 
 function add(sums, row) {
   const key = `${row.part}\n${row.where}`;
@@ -58,14 +57,9 @@ export function spaceView({ folder }, signal) {
     from = next;
     return { sums, next };
   });
-  async function step() {
-    await measured.load();
-    if (measured.error && measured.isPassing()) await new Promise((go) => setTimeout(go, RETRY_MS));
-    return from !== null && measured.isPassing();
-  }
   async function measure() {
     [sums, from, isMeasuring] = [new Map(), "", true];
-    await repeat(signal, 0.02, step);
+    await loadUntil(signal, measured, ({ next }) => next === null);
     isMeasuring = false;
     state.draw();
   }

@@ -2,10 +2,13 @@
 
 const TOKEN = "kvorum token " + location.pathname;
 const PATIENCE_MS = 20_000;
+const RETRY_MS = 2000;
 
 export const state = {
   token: sessionStorage.getItem(TOKEN) ?? "",
-  user: null,
+  session: null,
+  allowsEdits: false,
+  isWritable: false,
   editing: false,
   editors: new Map(),
   cluster: null,
@@ -18,22 +21,28 @@ export const NO_SERVER = { code: "unavailable", text: `${location.host}, which s
 
 export function setToken(token) {
   state.token = token;
-  state.user = null;
   token ? sessionStorage.setItem(TOKEN, token) : sessionStorage.removeItem(TOKEN);
 }
 
-/** Ask the server; throws an object with `code` and `text`. */
+const bodyOf = (fields) => new Blob([JSON.stringify(fields)], { type: "application/json" });
+
+/** Whether a request is small enough for the server. */
+export const fits = (fields) => bodyOf(fields).size <= 60 * 1024;
+
+/** Ask the server; throws an object with `code` and `text`. An answer does not outlast the login that asked for it. */
 export async function ask(name, fields = {}, token = state.token) {
-  const body = new Blob([JSON.stringify(fields)], { type: "application/json" });
-  if (body.size > 60 * 1024) throw { code: "invalid", text: "The console writes up to 60 KiB. Use kvorum set for more." };
+  if (!fits(fields)) throw { code: "invalid", text: "The console writes up to 60 KiB. Use kvorum set for more." };
+  const asker = state.token;
   let answer;
   try {
     const headers = { "X-Kvorum-Console": "token=" + token };
-    const response = await fetch("api/" + name, { method: "POST", headers, body, signal: AbortSignal.timeout(PATIENCE_MS) });
+    const response = await fetch("api/" + name, { method: "POST", headers, body: bodyOf(fields), signal: AbortSignal.timeout(PATIENCE_MS) });
     answer = await response.json();
   } catch {
     throw NO_SERVER;
   }
+  if (state.token !== asker) throw { code: "login", text: "" };
+  if (answer.error?.code === "login" && name !== "session") state.session?.load();
   if (answer.error) throw answer.error;
   return answer;
 }
@@ -81,14 +90,22 @@ export function insist(signal, found) {
   return found;
 }
 
+/** Load a resource that comes in steps, through any outage, until its data is complete. */
+export const loadUntil = (signal, found, isComplete) =>
+  repeat(signal, 0.02, async () => {
+    await found.load();
+    if (!found.error) return !isComplete(found.data);
+    if (found.isPassing()) await new Promise((go) => setTimeout(go, RETRY_MS));
+    return found.isPassing();
+  });
+
 /**
- * Keep a resource current by the changes of its keys, which are passed on as they come. While they keep coming, it is
- * loaded ever more seldom, and so are they if there are too many: a busy subspace must not make its nodes busier.
+ * Keep a resource current by the changes of its keys, which are passed on as they come. A busy subspace must not make its
+ * nodes busier: so a load is followed by a pause five times as long, and too many changes are asked for more seldom.
  */
 export function follow(signal, found, which, changed) {
   let version = null;
   let isDirty = false;
-  let gapS = 0;
   let restS = 0;
   repeat(signal, 1, async () => {
     if (version !== null && !found.error && --restS <= 0) {
@@ -96,11 +113,10 @@ export function follow(signal, found, which, changed) {
       restS = news?.missed ? 3 : 1;
       version = news?.version ?? version;
       if (!news || news.events.length || news.missed) isDirty = true;
-      else gapS = 0;
-      if (news && isDirty) changed(news);
+      if (news && isDirty) changed?.(news);
     }
-    if (found.error || found.age() > (isDirty ? gapS : 20)) {
-      gapS = isDirty ? Math.min(10, 2 * gapS || 1) : 0;
+    const tookS = (found.at - found.askedAt) / 1000;
+    if (!found.data || found.error || found.age() > (isDirty ? Math.min(10, 5 * tookS) : 20)) {
       isDirty = false;
       await found.load();
       version ??= found.data?.version ?? null;

@@ -64,6 +64,10 @@ def cluster_class():
     return PatientCluster
 
 
+def url_of(nodes):
+    return f"{nodes.url}{'&' if nodes.certificates else '?'}timeout=60"
+
+
 @pytest.fixture(scope="module")
 def nodes(browser, cluster_class, tmp_path_factory):
     folder = tmp_path_factory.mktemp("console")
@@ -71,7 +75,7 @@ def nodes(browser, cluster_class, tmp_path_factory):
         (folder / name).write_text(content)
 
     def is_closed(node):
-        with kvorum.connect(f"kvorum://{node.endpoint}?timeout=60") as stranger:
+        with kvorum.connect(url_of(nodes).replace(",".join(nodes.endpoints), node.endpoint)) as stranger:
             try:
                 stranger.get("key")
             except kvorum.PermissionDeniedError:
@@ -87,7 +91,7 @@ def nodes(browser, cluster_class, tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def root(nodes):
-    with kvorum.connect(f"{nodes.url}?timeout=60&token_file={nodes.directory}/ops") as root:
+    with kvorum.connect(f"{url_of(nodes)}&token_file={nodes.directory}/ops") as root:
         yield root
 
 

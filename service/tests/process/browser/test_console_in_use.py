@@ -3,12 +3,10 @@
 import re
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from http.client import HTTPConnection
 
 import pytest
 
 import kvorum
-from tests.process.browser.site import site
 from tests.process.browser.tab import TOKENS, expect
 
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>&amp;"
@@ -282,7 +280,7 @@ def test_a_lock_shows_its_holder_and_its_waiter(ops, root, monkeypatch):
                 ops.follow("Locks")
                 expect(ops.cell("report", "Waiting")).to_contain_text("web-2")
                 expect(ops.cell("report", "Held by")).to_contain_text("web-1")
-                expect(ops.cell("exports", "Kind")).to_have_text("semaphore")
+                expect(ops.cell("exports", "Hold or wait")).to_have_text("1")
                 ops.inspect("locks")
             expect(ops.cell("report", "Held by")).to_contain_text("web-2")
             expect(ops.cell("report", "Waiting")).to_have_text("nobody")
@@ -400,32 +398,3 @@ def test_odd_names_and_values_stay_text_within_the_window(ops, root, name, monke
     ops.row(name).get_by_role("link", name="1 dead").click()
     ops.main.locator("summary").click()
     stays_text("dead-letters", ops.main, 5)
-
-
-def test_console_works_under_the_path_of_a_proxy(open_tab, nodes, root, logs):
-    """The redirect, the files, the requests and the runbooks all stay below that path."""
-
-    def forward(request):
-        if not request.path.startswith("/tools/kv/"):
-            return 404, [], b""
-        node = HTTPConnection(nodes.nodes[1].http_endpoint, timeout=60)
-        body = request.rfile.read(int(request.headers.get("Content-Length", 0)))
-        node.request(request.command, request.path.removeprefix("/tools/kv"), body, dict(request.headers))
-        response = node.getresponse()
-        answer = response.status, response.getheaders(), response.read()
-        node.close()
-        return answer
-
-    (root / "proxied").set("way", "direct")
-    with site(forward) as port:
-        tab = open_tab(f"http://localhost:{port}/tools/kv/console")
-        tab.log_in("ops")
-        tab.browse("proxied", key="way")
-        tab.allow_edits()
-        tab.edit('"around"')
-        tab.button("Save").click()
-        tab.shows("Saved.")
-        tab.follow("Runbooks")
-        tab.shows("First steps")
-        tab.page.close()
-    assert (root / "proxied").get("way") == "around"
