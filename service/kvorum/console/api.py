@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import caches, coordination, edits, history, keys, schedules, space, tasks, top
+from kvorum.console import caches, coordination, edits, history, keys, schedules, search, space, tasks, top
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -42,7 +42,7 @@ async def _session(question: Question) -> dict[str, Any]:
 READS: Final[dict[str, Answer]] = {
     "session": _session,
     "keys": keys.page,
-    "search": keys.search,
+    "search": search.search,
     "key": keys.key,
     "count": keys.count,
     "size": keys.size,

@@ -241,7 +241,9 @@ class ClusterView:
         if self._source.is_embedded or node.node_id == self._own_id or not node.seat["client_endpoint"]:
             return None
         host, port = split_endpoint(node.seat["client_endpoint"])
-        told = {node_id: answer.overview["http"] for node_id, answer in self._answers.items() if "http" in answer.overview}
+        told = {
+            node_id: answer.overview["http"] for node_id, answer in self._answers.items() if "http" in answer.overview
+        }
         default = {"port": max(0, port - HTTP_PORT_DISTANCE), "tls": any(each["tls"] for each in told.values())}
         http = told.get(node.node_id, default)
         scheme = "https" if http["tls"] else "http"

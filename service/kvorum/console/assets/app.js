@@ -9,7 +9,7 @@ import { keyView } from "./key.js";
 import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
-import { ask, poll, repeat, resource, setToken, state } from "./state.js";
+import { ask, repeat, resource, setToken, state } from "./state.js";
 import { schedulesView } from "./schedules.js";
 import { spaceView } from "./space.js";
 import { jobView, jobsView, tasksView, workersView } from "./tasks.js";
@@ -64,7 +64,8 @@ function begin(token) {
   login = new AbortController();
   state.editors.clear();
   Object.assign(state, { allowsEdits: false, notice: "", cluster: resource(() => ask("cluster")) });
-  state.session = token ? poll(login.signal, 2, () => checkSession(login.signal)) : null;
+  state.session = token ? resource(() => checkSession(login.signal)) : null;
+  if (token) repeat(login.signal, 2, state.session.load);
 }
 
 /** A token can end at any time, and some views ask nothing that would tell. */
@@ -131,12 +132,11 @@ const focusTitle = () => document.querySelector("h1")?.focus({ preventScroll: tr
 
 function header() {
   const [tone, text] = verdict();
-  const hasEdits = ["keys", "tasks", "queues"].includes(shown.section) && shown.main?.data && state.isWritable;
   return h("header",
     h("a.verdict", { href: link("cluster"), "aria-live": "polite" }, badge(tone + " dot", text)),
     h("bdi.database.mono.muted", { title: databaseName() }, databaseName()),
     h("div.tools",
-      hasEdits && button("Allow edits", switchEditing, { class: "switch", role: "switch", "aria-checked": state.editing }),
+      state.isWritable && button("Allow edits", switchEditing, { class: "switch", role: "switch", "aria-checked": state.editing }),
       state.session?.data?.user && h("span.user", h("bdi", state.session.data.user)),
       state.token ? button("Log out", () => enter("")) : state.cluster.data?.login && h("a.button", { href: link("login") }, "Log in"),
       button(icon("theme"), switchTheme, { class: "square", "aria-label": "Switch between light and dark" })));
@@ -153,7 +153,7 @@ state.draw = () => {
   if (!shown) return;
   const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
   const focused = document.activeElement;
-  state.isWritable = shown.main?.data?.writable !== "none";
+  state.isWritable = ["all", "some"].includes(shown.main?.data?.writable);
   state.editing = state.allowsEdits && state.isWritable;
   document.title = [shown.title, databaseName(), "kvorum"].filter(Boolean).join(" · ");
   patch(document.body, [

@@ -41,8 +41,8 @@ export async function ask(name, fields = {}, token = state.token) {
   } catch {
     throw NO_SERVER;
   }
+  if (answer.error?.code === "login" && name !== "session") await state.session?.load();
   if (state.token !== asker) throw { code: "login", text: "" };
-  if (answer.error?.code === "login" && name !== "session") state.session?.load();
   if (answer.error) throw answer.error;
   return answer;
 }

@@ -1,5 +1,8 @@
 """Searches, lines at locks, and a login that ends, in Chromium."""
 
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
 
 import kvorum
@@ -44,7 +47,8 @@ def test_a_search_goes_on_until_it_has_a_match_or_the_end(ops, root):
     ops.browse("many")
     expect(ops.rows).to_have_count(2)
     ops.page.route(
-        "**/api/search", lambda route: held.append(route) if route.request.post_data_json.get("from") else route.continue_()
+        "**/api/search",
+        lambda route: held.append(route) if route.request.post_data_json.get("from") else route.continue_(),
     )
     with ops.page.expect_request(lambda request: "search" in request.url and request.post_data_json.get("from")):
         search(ops, "needle", [])
@@ -58,17 +62,18 @@ def test_a_search_goes_on_until_it_has_a_match_or_the_end(ops, root):
     ops.shows("No further matches")
 
 
-def test_lines_are_counted_and_no_waiter_passes_for_a_holder(ops, root):
+def test_lines_are_counted_and_no_waiter_passes_for_a_holder(ops, nodes):
     """Also a line that is longer than a page. Nodes do not know how many permits a semaphore has."""
 
-    def line_up(name, kind, length):
-        queue = kind.queue(Subspace(("lined", name)))
-        with root.client.transaction() as tr:
-            for number in range(1, length + 1):
-                tr.set(queue.pack(number), b'"web-%d"' % number, family=LOCKS)
+    async def line_up():
+        async with kvorum.connect_async(f"{nodes.url}?timeout=60&token_file={nodes.directory}/ops") as db:
+            for name, kind, length in (("crowded", LOCK, PLACES_MAX + 50), ("exports", SEMAPHORE, 11)):
+                async with db.client.transaction() as tr:
+                    for number in range(1, length + 1):
+                        tr.set(kind.queue(Subspace((name,))).pack(number), b'"web-%d"' % number, family=LOCKS)
 
-    line_up("crowded", LOCK, PLACES_MAX + 50)
-    line_up("exports", SEMAPHORE, 11)
+    with ThreadPoolExecutor(1) as pool:  # Playwright has this thread's loop
+        pool.submit(asyncio.run, line_up()).result()
     ops.follow("Locks")
     expect(ops.cell("crowded", "Waiting")).to_contain_text(f"and {PLACES_MAX + 41} more")
     ops.follow("Next page")

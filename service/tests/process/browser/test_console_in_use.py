@@ -330,7 +330,7 @@ def test_dead_letters_are_retried_and_discarded(ops, root):
 @pytest.mark.extended(after=1)
 @pytest.mark.parametrize("user", ["shop", "reader"])
 def test_a_user_gets_what_the_grants_allow(visitor, root, user):
-    """Only their subspace is listed; another one's address is refused, as are the leases, and a reader's save."""
+    """Only their subspace is listed; another one's address is refused, as are the leases. A reader gets no edits."""
     (root / "shop").set("price", 5)
     (root / "billing").set("iban", "secret")
     with (root / "shop").lock("restock"), (root / "billing").lock("payday"):
@@ -339,10 +339,13 @@ def test_a_user_gets_what_the_grants_allow(visitor, root, user):
         visitor.follow("Locks")
         expect(visitor.rows.locator(".names")).to_have_text(["shop/restock"])
     visitor.browse("shop", key="price")
-    visitor.allow_edits()
-    visitor.edit("6")
-    visitor.button("Save").click()
-    visitor.shows("Saved." if user == "shop" else "Not allowed")
+    expect(visitor.value).to_have_text("5")
+    expect(visitor.page.get_by_role("switch")).to_have_count(1 if user == "shop" else 0)
+    if user == "shop":
+        visitor.allow_edits()
+        visitor.edit("6")
+        visitor.button("Save").click()
+        visitor.shows("Saved.")
     assert (root / "shop").get("price") == (6 if user == "shop" else 5)
 
     visitor.page.goto(visitor.address + "#/key?key=" + b"\x02billing\x00\x02iban\x00".hex())

@@ -63,7 +63,7 @@ def test_no_button_acts_twice(ops, root):
     ops.allow_edits()
 
     def press_twice(button, request):
-        ops.page.route(f"**/api/{request}", lambda route: held.append(route))
+        ops.page.route(f"**/api/{request}", lambda route: held.append(route))  # noqa: PLW0108 - Playwright takes no builtin
         with ops.page.expect_request(f"**/api/{request}"):
             button.press("Enter")
         button.press("Enter")

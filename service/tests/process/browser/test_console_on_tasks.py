@@ -89,22 +89,24 @@ def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root,
         assert "cancel-jobs" in logs()
 
 
-def test_reader_sees_the_tasks_of_their_subspace_and_changes_nothing(visitor, nodes, root):
-    """The node refuses the change; the tasks of others are neither listed nor shown."""
+def test_reader_sees_the_tasks_of_their_subspace_and_is_offered_no_change(visitor, nodes, root):
+    """No list offers a change or the switch for it; the tasks of others are neither listed nor shown."""
     shop, private = (kvorum.Tasks(root / name) for name in ("shop", "private"))
-    job, secret = (app.task(name="ship")(lambda: None).enqueue() for app in (shop, private))
+    ours, theirs = (app.task(name="ship")(lambda: None) for app in (shop, private))
+    _, secret = ours.enqueue(), theirs.enqueue()
+    shop.set_schedule("daily", ours, every=100 * 86_400)
     visitor.log_in("reader")
     visitor.follow("Tasks")
     expect(visitor.cell("default", "Workers")).to_have_text("none")
     expect(visitor.main).not_to_contain_text("private")
-    visitor.allow_edits()
-    visitor.button("Pause").click()
-    visitor.shows("Not allowed")
-    visitor.follow("default", "ship")
-    visitor.button("Cancel").click()
-    visitor.button("Cancel 1 job").click()
-    expect(visitor.dialog).to_contain_text("Not allowed")
+    for links, text in (
+        ([], "Oldest job"),
+        (["Schedules"], "daily"),
+        (["Tasks", "default"], "Due"),
+        (["ship"], "Enqueued"),
+    ):
+        visitor.follow(*links)
+        visitor.shows(text)
+        expect(visitor.page.locator("body")).not_to_contain_text("Allow edits")
     visitor.page.goto(f"{visitor.address}#/job?app=t{private.store.space.prefix.hex()}&id={secret.id}")
     visitor.shows("You have no permission")
-
-    assert (job.info().state, shop.queue().stats().paused) == ("waiting", False)

@@ -7,7 +7,7 @@ from uuid import UUID
 
 import pytest
 
-from kvorum.console import keys, tree
+from kvorum.console import keys, search, tree
 from kvorum.console.source import END
 from kvorum_client._api.inspection import Inspector
 from kvorum_client.tuples import SingleFloat, Versionstamp, pack
@@ -103,7 +103,7 @@ async def test_large_keys_and_values(page, db) -> None:
 
 async def test_search_is_bounded_and_goes_on(page, db, monkeypatch) -> None:
     """Names that begin with the text are found at once, wherever they stand."""
-    monkeypatch.setattr(keys, "SEARCHED_KEYS", 20)
+    monkeypatch.setattr(search, "SEARCHED_KEYS", 20)
     await db.set_many({("s", "a", number): 1 for number in range(45)} | {("s", "b", "My Zoo"): 1, ("s", "zoo", 1): 1})
     await db.set_many({("s", 7): 1, ("t", "zoo"): 1})
     found, start = [], ""
@@ -113,6 +113,8 @@ async def test_search_is_bounded_and_goes_on(page, db, monkeypatch) -> None:
         start = answer["next"]
     assert found == [(20, ["zoo"]), (20, []), (8, ["b/My Zoo", "zoo/1"])]
     assert names(await page.ask("search", folder=folder("s"), text="7")) == ["7", "a/7", "a/17"]
+    for text, expected in (("('a', 44)", ["a/44"]), ("('s', 'zoo')", ["zoo/1"]), ("('t', 'zoo')", []), ("('a', [", [])):
+        assert names(await page.ask("search", folder=folder("s"), text=text)) == expected
 
 
 async def test_count_stops_at_its_limit(page, db, monkeypatch) -> None:
@@ -125,7 +127,7 @@ async def test_count_stops_at_its_limit(page, db, monkeypatch) -> None:
 
 async def test_size_of_a_subspace_is_read_in_steps(page, db, monkeypatch) -> None:
     """It counts keys and values, and nothing of a neighbour."""
-    monkeypatch.setattr("kvorum.console.keys.SEARCH_STEP_KEYS", 4)
+    monkeypatch.setattr("kvorum.console.keys.STEP_KEYS", 4)
     await db.set_many({(name, number): "x" * 98 for name in "ab" for number in range(1, 11)})
     steps = [await page.ask("size", folder=folder("a"))]
     while steps[-1]["next"]:
