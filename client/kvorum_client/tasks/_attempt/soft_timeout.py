@@ -18,7 +18,7 @@ from kvorum_client.toolkit import monotonic
 from kvorum_idl import clock
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterator
     from types import FrameType
 
     from kvorum_client.tasks._stored.records import JobInfo
@@ -101,6 +101,24 @@ class SoftTimeout(Stopwatch):
             call = _call_with_transaction(frame)
             self._raise() if call is None else _on_return(call, self._raise)
 
+    @contextlib.contextmanager
+    def _rearmed_if_dropped(self) -> Iterator[None]:
+        """Python drops an error that is raised in a finalizer, and those can run at any point of a task."""
+        previous = sys.unraisablehook
+
+        def hear(dropped: sys.UnraisableHookArgs) -> None:
+            if dropped.exc_type is SoftTimeoutError:
+                self._is_armed = True
+            else:
+                previous(dropped)
+
+        sys.unraisablehook = hear
+        try:
+            yield
+        finally:
+            if sys.unraisablehook is hear:
+                sys.unraisablehook = previous
+
     def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Only the main thread gets signals, and a worker's child calls its tasks there."""
         if threading.current_thread() is not threading.main_thread() or not hasattr(signal, "pthread_kill"):
@@ -123,13 +141,14 @@ class SoftTimeout(Stopwatch):
         signal.signal(number, self._interrupt)  # it stays, since a late signal would end the process
         self.mark("start")
         timer.start()
-        try:
-            self._is_armed, self._job.soft_timed_out = True, False
-            return function(*args, **kwargs)
-        finally:
-            self._is_armed = False
-            over.set()
-            timer.join()
+        with self._rearmed_if_dropped():
+            try:
+                self._is_armed, self._job.soft_timed_out = True, False
+                return function(*args, **kwargs)
+            finally:
+                self._is_armed = False
+                over.set()
+                timer.join()
 
     async def acall(self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any) -> Any:
         """The task sees CancelledError; if it lets that out, the attempt fails with SoftTimeoutError."""

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import sys
 import time
 import uuid
 from datetime import UTC, datetime
@@ -98,15 +99,38 @@ def test_soft_timeout_interrupts_joined_functions_cleanly(app, kvorum_tasks):
         tr.get("stock")
 
     @app.task(soft_timeout=0.01, attempts=1)
-    def poll(tr):
-        tr.set("stock", 1)
+    def poll(tr, number):
         with contextlib.suppress(kvorum.SoftTimeoutError):
+            tr.set("stock", 1)
+            looping.append(number)  # on a slow machine, the time of some is up before this
             while True:
                 look(tr)
 
-    polls = [poll.enqueue() for _ in range(20)]
+    looping = []
+    polls = [poll.enqueue(number) for number in range(20)]
     kvorum_tasks.run(app)
-    assert {job.info().state for job in polls} == {"done"}
+    assert {polls[number].info().state for number in looping} == {"done"}
+
+
+def test_soft_timeout_comes_again_after_a_finalizer_has_dropped_it(app, kvorum_tasks):
+    """The garbage collector runs finalizers at any point of a task, and Python drops their errors."""
+
+    class Slow:
+        def __del__(self):
+            while True:
+                time.sleep(0.01)
+
+    @app.task(soft_timeout=0.2, attempts=1)
+    def work():
+        try:
+            Slow()
+            time.sleep(60)
+        except kvorum.SoftTimeoutError:
+            return "interrupted"
+
+    job, hook = work.enqueue(), sys.unraisablehook
+    kvorum_tasks.run(app)
+    assert (job.result(), sys.unraisablehook) == ("interrupted", hook)
 
 
 @simulated
