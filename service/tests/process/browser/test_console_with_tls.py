@@ -55,12 +55,13 @@ def direct(follower):
 
 
 @pytest.fixture
-def proxied(nodes, direct, pytestconfig, tmp_path):
+def proxied(nodes, follower, pytestconfig, tmp_path):
     """The address at an nginx that has the manual's example."""
     require("nginx")
     manual = (pytestconfig.rootpath / "docs/operations/console-views.md").read_text()
-    location = re.search(r"(?s)    location /kvorum/console/ \{.*?\}", manual)[0]
-    location = location.replace("http://127.0.0.1:8090/console", direct).replace("include ", "include /etc/nginx/")
+    location = re.search(r"location \S+ \{\s+proxy_pass https:[^}]*\}", manual)[0]
+    location = location.replace("kv1.example.com:8090", follower.http_endpoint.replace("127.0.0.1", "localhost"))
+    location = location.replace("/etc/kvorum/ca.crt", nodes.certificates.ca).replace("include ", "include /etc/nginx/")
     (port,) = find_free_ports(1)
     (tmp_path / "nginx.conf").write_text(NGINX.format(port=port, certificates=nodes.certificates, location=location))
 
