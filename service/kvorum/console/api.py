@@ -12,6 +12,7 @@ from kvorum.console import caches, coordination, edits, history, keys, schedules
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
+from kvorum_client._connections.connection import ConnectionLostError
 from kvorum_client.errors import (
     ClientClosedError,
     KvorumError,
@@ -166,6 +167,6 @@ def _refusal(problem: KvorumError) -> RefusedError:
         return RefusedError("unknown", "The cluster did not say whether this was done. Look before you try again.")
     if problem.code == "NOT_LEADER":
         return RefusedError("unavailable", "This node passes no changes on. Make them in the console of the leader.")
-    if isinstance(problem, UnavailableError | ClientClosedError):
+    if isinstance(problem, UnavailableError | ClientClosedError | ConnectionLostError):
         return RefusedError("unavailable", "The cluster does not answer this now; it may have no quorum.")
     return RefusedError("invalid", text)

@@ -16,6 +16,7 @@ from kvorum.console import api, local, web
 from kvorum.console.node import NodeSource
 from kvorum.console.source import Visitor
 from kvorum_client._connections import tokens
+from kvorum_client._connections.connection import ConnectionLostError
 from kvorum_client.queues.jobs import QUEUES
 from tests.process.console_page import Page, folder, key
 from tests.unit.console.conftest import console
@@ -129,3 +130,14 @@ async def test_session_stays_away_from_nodes_to_which_its_token_cannot_go(monkey
         transport.close()
         with pytest.raises(ConnectionError, match="only over TLS"):
             await connect(Visitor("here", "token"), port=other.getsockname()[1])
+
+
+async def test_a_lost_connection_is_an_outage(page, monkeypatch) -> None:
+    """A view asks again after an outage, and gives up after any other refusal."""
+
+    async def session(*_):
+        msg = "the connection was lost during authenticate"
+        raise ConnectionLostError(msg)
+
+    monkeypatch.setattr(local.LocalSource, "session", session)
+    assert await page.code("keys") == "unavailable"
