@@ -37,12 +37,6 @@ _BACKUP_PATHS: Final = frozenset({"/snapshot", "/log", "/admin/backup", "/admin/
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-envoy-", "l5d-")
 _OTHER_SITES: Final = frozenset({"cross-site", "same-site"})
 
-_OTHER_USER: Final = Refusal(
-    ErrorCode.UNAUTHENTICATED,
-    "without a token, this socket serves only root and the user that runs the node. Run the command as that user "
-    "(sudo -u USER kvorum ...), or name the token of an administrator with KVORUM_TOKEN_FILE",
-)
-
 
 async def _up_to_date(*, stale: bool) -> None:
     """For a server without a cluster."""
@@ -97,10 +91,9 @@ class Callers:
             return Refusal(ErrorCode.PERMISSION_DENIED, "a web page may neither change anything here nor take the data")
         if _token(request) is not None:
             return self._refusal_of_token(request)
-        raw = request.get_extra_info("socket")
-        if raw is None or raw.family != socket.AF_UNIX:
-            return await self._refusal_by_address(request, stale=stale)
-        return None if is_trusted(user_behind(raw), os.geteuid()) else _OTHER_USER
+        if (user := _user_on_socket(request)) is not None and is_trusted(user, os.geteuid()):
+            return None
+        return await self._refusal_by_address(request, stale=stale)
 
     def _refusal_of_token(self, request: web.Request) -> Refusal | None:
         if self._owner(request) is not None:
@@ -148,10 +141,9 @@ class Callers:
         if transport is None:
             return "has lost its connection"
         caller, own = (str((transport.get_extra_info(end) or "?")[0]) for end in ("peername", "sockname"))
-        if caller not in _LOOPBACK and caller != own:
+        if caller not in _LOOPBACK and caller != own and _user_on_socket(request) is None:
             return f"comes from {caller}"
-        passed_on = next((name for name in request.headers if name.lower().startswith(_PROXY_HEADERS)), None)
-        if passed_on is not None:
+        if (passed_on := _proxy_header(request)) is not None:
             return f"was passed on by a proxy (header {passed_on})"
         host = request.headers.get("Host", "localhost")
         return None if self.is_own(host) else f"asks for {host[:100]!r}, which is no name of this machine"
@@ -166,6 +158,16 @@ class Callers:
         except ValueError:
             return False
         return True
+
+
+def _user_on_socket(request: web.Request) -> int | None:
+    """The user who asks through the node's Unix socket; None over TCP."""
+    raw = request.get_extra_info("socket")
+    return user_behind(raw) if raw is not None and raw.family == socket.AF_UNIX else None
+
+
+def _proxy_header(request: web.Request) -> str | None:
+    return next((name for name in request.headers if name.lower().startswith(_PROXY_HEADERS)), None)
 
 
 def _token(request: web.Request) -> str | None:

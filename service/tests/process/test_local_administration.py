@@ -79,21 +79,32 @@ def another_user():
         os.seteuid(0)
 
 
+def ask_as_another_user(node, method, path, **headers):
+    """Status of a request on the node's Unix socket."""
+    with closing(HTTPConnection("localhost")) as connection:
+        connection.sock = socket.socket(socket.AF_UNIX)
+        with another_user():
+            connection.sock.connect(local_socket(node.port - 1000))
+        connection.request(method, path, "{}" if method == "POST" else None, headers)
+        return connection.getresponse().status
+
+
 @needs_root
 def test_socket_serves_another_user_only_with_a_token(closed):
     """The kernel tells the node who has connected."""
     node, _, token = closed
 
-    def status(method, path, **headers):
-        with closing(HTTPConnection("localhost")) as connection:
-            connection.sock = socket.socket(socket.AF_UNIX)
-            with another_user():
-                connection.sock.connect(local_socket(node.port - 1000))
-            connection.request(method, path, "{}" if method == "POST" else None, headers)
-            return connection.getresponse().status
+    assert {request: ask_as_another_user(node, *request) for request in GUARDED} == dict.fromkeys(GUARDED, 401)
+    assert ask_as_another_user(node, "GET", "/admin/accounts", Authorization=f"Bearer {token}") == 200
 
-    assert {request: status(*request) for request in GUARDED} == dict.fromkeys(GUARDED, 401)
-    assert status("GET", "/admin/accounts", Authorization=f"Bearer {token}") == 200
+
+@needs_root
+async def test_socket_of_an_open_cluster_serves_another_user_as_loopback_does(make_cluster):
+    """A backup job of another user needs no token there, and what a proxy passes on is refused."""
+    node = await make_cluster(1).serve()
+
+    assert await asyncio.to_thread(ask_as_another_user, node, "GET", "/snapshot") == 200
+    assert await asyncio.to_thread(ask_as_another_user, node, "GET", "/snapshot", Via="1.1 proxy") == 403
 
 
 @needs_root
