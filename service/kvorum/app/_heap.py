@@ -7,9 +7,13 @@ Other C libraries keep their own rules.
 
 from __future__ import annotations
 
+import asyncio
 import ctypes
-from math import inf
-from typing import Final
+import mmap
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 MEBIBYTE: Final = 1024 * 1024
 
@@ -22,23 +26,72 @@ FREE_TOP_BYTES: Final = 16 * MEBIBYTE
 TRIM_S: Final = 10.0
 """How long a hole in the heap keeps its pages at most."""
 
+PIECE_BYTES: Final = tuple(4 * MEBIBYTE >> shift for shift in (0, 2, 4, 6, 8))
+"""The sizes of the buffers that fill the holes during a trim, from 4 MiB down to 16 KiB, a block of the store."""
+
+STEP_BYTES: Final = 16 * MEBIBYTE
+"""The system needs about 3 ms to take so many bytes back."""
+
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
 
 
 class Heap:
-    """Create it before the node allocates much. The settings hold for the whole process."""
+    """Create it in the main thread, before the node allocates much. The settings hold for the whole process."""
 
     def __init__(self) -> None:
-        library = ctypes.CDLL(None)
-        self._trim = getattr(library, "malloc_trim", None)
-        self._trim_at = -inf
-        if self._trim is not None:
+        self._library = library = ctypes.PyDLL(None)  # it keeps the GIL, for which each call would else wait again
+        self._is_glibc = hasattr(library, "malloc_trim")
+        if self._is_glibc:
             library.mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
             library.mallopt(_M_TRIM_THRESHOLD, FREE_TOP_BYTES)
+            library.malloc.restype = library.sbrk.restype = ctypes.c_size_t
+            library.malloc.argtypes = library.free.argtypes = library.sbrk.argtypes = [ctypes.c_size_t]
+            library.madvise.argtypes = [ctypes.c_size_t, ctypes.c_size_t, ctypes.c_int]
+            self._first_end: int = library.sbrk(0)
 
-    def tick(self, now: float) -> None:
-        """Give the pages of all holes back when that is due. Requests of many sizes would else leave holes for good."""
-        if self._trim is not None and now >= self._trim_at:
-            self._trim_at = now + TRIM_S
-            self._trim(0)
+    async def keep_trimmed(self) -> None:
+        """Trim for as long as the process runs. Requests of many sizes would else leave holes for good."""
+        while self._is_glibc:
+            await asyncio.sleep(TRIM_S)
+            await self.trim()
+
+    async def trim(self) -> None:
+        """
+        Give the pages of all holes back, in short steps.
+
+        `malloc_trim` takes them all at once, and locks the heap meanwhile, so a thread would not spare the loop. So the
+        large holes are first filled with buffers, whose pages are given back a few at a time.
+        """
+        step_bytes = 0
+        for size in self._release_pieces():
+            step_bytes += size
+            if step_bytes >= STEP_BYTES:
+                step_bytes = 0
+                await asyncio.sleep(0)
+        self._library.malloc_trim(0)
+
+    def _release_pieces(self) -> Iterator[int]:
+        """Yields the size of each buffer twice: when its pages are given back, and when it is freed."""
+        library, pieces = self._library, list[tuple[int, int]]()
+        for address, size in self._fill_holes():
+            pieces.append((address, size))
+            skipped = -address % mmap.PAGESIZE  # Safety: the pages at both ends are shared with the neighbours
+            whole_bytes = max(0, size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE  # a page may have 64 KiB
+            library.madvise(address + skipped, whole_bytes, mmap.MADV_DONTNEED)
+            yield size
+        for address, size in pieces:
+            library.free(address)
+            yield size
+
+    def _fill_holes(self) -> Iterator[tuple[int, int]]:
+        """Allocate buffers of each size until the heap has to grow; yields their addresses and sizes."""
+        library = self._library
+        for size in PIECE_BYTES:
+            # The limit is for a preloaded allocator, which never moves the end of this heap.
+            for _ in range((library.sbrk(0) - self._first_end) // size):
+                end, address = library.sbrk(0), library.malloc(size)
+                if not address or library.sbrk(0) != end:
+                    library.free(address)
+                    break
+                yield address, size

@@ -113,14 +113,14 @@ async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[No
     stop = asyncio.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         loop.add_signal_handler(number, stop.set)
-    heap = Heap()
+    trimming = asyncio.create_task(Heap().keep_trimmed())
     node: Node | None = None
     _watch_signals(stop, lambda: node)
     while not stop.is_set() and (node := await open_node(settings, partial(die, settings), stop)):
         loop.set_exception_handler(partial(_unhandled, node.end))
-        node.consensus.after_tick.append(heap.tick)
         await _serve(node, stop, pages)
         loop.set_exception_handler(partial(_unhandled, partial(die, settings)))
+    trimming.cancel()
     log.info("stopped", node_id=settings.node_id)
 
 

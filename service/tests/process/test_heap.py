@@ -12,7 +12,7 @@ from kvorum.app import _heap
 MEBIBYTE = 1024 * 1024
 
 PROGRAM = """
-import json, mmap, resource
+import asyncio, json, mmap, resource
 from kvorum.app._heap import Heap
 
 def resident():
@@ -31,12 +31,35 @@ before = resident()
 copies = [value[1:] for _ in range(100)]
 del copies[:-1]
 kept_bytes = resident() - before
-heap.tick(0.0)
+asyncio.run(heap.trim())
 print(json.dumps([fresh_bytes, kept_bytes, resident() - before]))
 """
 
+STEPS = """
+import asyncio, json, mmap, sys
+from kvorum.app import _heap
 
-@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has these settings")
+def resident():
+    return int(open("/proc/self/statm").read().split()[1]) * mmap.PAGESIZE
+
+async def watch():
+    trimming, sizes = asyncio.create_task(heap.keep_trimmed()), [resident()]
+    while sizes[-1] > before + 32 * 2**20:
+        await asyncio.sleep(0)
+        sizes.append(resident())
+    return max(earlier - later for earlier, later in zip(sizes, sizes[1:]))
+
+_heap.TRIM_S, heap, before = 0, _heap.Heap(), resident()
+size, every = map(int, sys.argv[1:])
+blocks = [b"x" * size for _ in range(128 * 2**20 // size)]
+blocks = blocks[::-every]
+print(json.dumps([asyncio.run(watch()), all(block == b"x" * size for block in blocks)]))
+"""
+
+only_glibc = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has these settings")
+
+
+@only_glibc
 def test_large_buffers_are_reused_and_holes_are_given_back():
     """400 MiB are copied. Then one buffer that lives on keeps the heap from shrinking."""
     output = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, check=True).stdout
@@ -45,7 +68,18 @@ def test_large_buffers_are_reused_and_holes_are_given_back():
     assert trimmed_bytes < 20 * MEBIBYTE < kept_bytes
 
 
-def test_another_c_library_keeps_its_own_rules(monkeypatch):
+@only_glibc
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "every"), [(64 * 1024, 10_000), (16 * 1024, 20)])
+def test_emptied_cache_is_given_back_in_short_steps(size, every):
+    """Of 128 MiB, a few blocks live on between the holes. They keep their bytes."""
+    command = [sys.executable, "-c", STEPS, str(size), str(every)]
+    step_bytes, is_intact = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
+    assert step_bytes < 2 * _heap.STEP_BYTES
+    assert is_intact
+
+
+async def test_another_c_library_keeps_its_own_rules(monkeypatch):
     """Neither musl nor macOS has `malloc_trim`, and any call into this library would raise."""
     asked = []
 
@@ -54,6 +88,6 @@ def test_another_c_library_keeps_its_own_rules(monkeypatch):
             asked.append(name)
             raise AttributeError(name)
 
-    monkeypatch.setattr(_heap.ctypes, "CDLL", lambda _: Library())
-    _heap.Heap().tick(0.0)
+    monkeypatch.setattr(_heap.ctypes, "PyDLL", lambda _: Library())
+    await _heap.Heap().keep_trimmed()
     assert asked == ["malloc_trim"]
