@@ -13,8 +13,8 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum_client._base.interrupts import SIGNAL_S
-from kvorum_client._base.lookup import in_own_thread
 from kvorum_idl.clock import monotonic
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     import selectors

@@ -13,17 +13,13 @@ import socket
 from functools import partial
 
 from kvorum_client._base.beside_gevent import is_patched
-from kvorum_client._base.lookup import in_own_thread
 from kvorum_client._base.times import SLOW_ANSWER_KEPT_S, SLOW_LOOKUP_S
 from kvorum_client.errors import ClientClosedError
+from kvorum_idl.threads import in_own_thread
 
 
 async def look_up(host: str, port: int) -> list[str]:
-    """
-    Look a name up, in a thread of its own.
-
-    In the loop's few threads, a slow lookup would hold up other lookups, the program's own work, and the program's end.
-    """
+    """Look a name up, in a thread of its own."""
     if is_patched():
         found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
     else:

@@ -7,6 +7,7 @@ import json
 import socket
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
+from functools import partial
 from http import HTTPStatus
 from http.client import HTTPException
 from time import monotonic
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.admin.client import AdminError, read_answer
 from kvorum.cli.status_pages import visit
 from kvorum_client import KvorumError
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     from http.client import HTTPConnection
@@ -56,7 +58,7 @@ class HashRequest:
         """
         try:
             # A name may stand for several nodes, so the hash must come over the connection that showed the node's id.
-            connection, _ = await asyncio.to_thread(visit, self._node, STALL_S)
+            connection, _ = await in_own_thread(partial(visit, self._node, STALL_S))
         except AdminError as problem:
             return problem
         self._advanced_at = monotonic()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any
 
@@ -13,6 +14,7 @@ from kvorum.cli.one_cluster import PAGE_TIMEOUT_S, different_clusters
 from kvorum.status.advice import Options
 from kvorum_client import KvorumError, NodeStatus
 from kvorum_client._api.inspection import Inspector
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
@@ -68,7 +70,7 @@ async def read_pages(nodes: Iterable[Node]) -> dict[str, Page]:
         return page
 
     nodes = list(nodes)
-    pages = await asyncio.gather(*(asyncio.to_thread(read, node) for node in nodes))
+    pages = await asyncio.gather(*(in_own_thread(partial(read, node)) for node in nodes))
     return {node.endpoint: page for node, page in zip(nodes, pages, strict=True) if page}
 
 

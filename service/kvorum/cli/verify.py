@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.admin.client import HTTP_HINT, AdminError
@@ -22,6 +23,7 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum.status.soundness import of_damage
 from kvorum.status.survey import Survey
 from kvorum_client import KvorumError, UnavailableError
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -117,7 +119,7 @@ async def compare(nodes: Sequence[Node], options: Options | None = None, *, show
     last: tuple[float, int] | None = None
     not_asked: dict[str, AdminError] = {}
     for _ in range(ROUNDS_MAX):
-        answers = await asyncio.gather(*(asyncio.to_thread(_read_page, node) for node in nodes))
+        answers = await asyncio.gather(*(in_own_thread(partial(_read_page, node)) for node in nodes))
         nodes, pages = _sort_out(nodes, answers, not_asked)
         must_be_one_cluster(pages)
         survey = Survey(pages.values(), options)

@@ -13,7 +13,6 @@ import asyncio
 import json
 import ssl
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from enum import StrEnum
 from functools import partial
@@ -21,6 +20,8 @@ from http import HTTPStatus
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 from urllib.parse import urlsplit
+
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -77,7 +78,7 @@ class Client:
         """Remember where to ask; nothing is read or connected yet. A ``kubeconfig`` replaces the service account."""
         self._namespace = namespace
         self._kubeconfig = kubeconfig
-        self._thread = ThreadPoolExecutor(1, "kubernetes-api")
+        self._imported: asyncio.Task[None] | None = None
         self._last: asyncio.Future[Any] | None = None
         self._closed = False
         self._client: Any = None
@@ -86,24 +87,22 @@ class Client:
         """Failed calls, by reason."""
 
     def close(self) -> None:
-        """Accept no more calls; a running one ends by its own timeout."""
+        """Accept no more calls; a running one ends by its own timeout, or with the process."""
         self._closed = True
-        self._thread.shutdown(wait=False)
 
     def _path(self, kind: str, name: str = "", group: str = "api/v1") -> str:
         return f"/{group}/namespaces/{self._namespace}/{kind}/{name}".rstrip("/")
 
     async def _call(self, work: Callable[[], T]) -> T | Failure:
-        """Run something in the thread, one at a time, and wait for it for a limited time."""
+        """Run something in a thread, one at a time, and wait for it for a limited time."""
+        if self._imported is None:
+            self._imported = asyncio.create_task(in_own_thread(_import_library))
+        await asyncio.shield(self._imported)
         answer: T | Failure
         if self._closed or (self._last is not None and not self._last.done()):
             answer = Failure(Reason.BUSY, "an earlier call of the Kubernetes API hangs")
         else:
-            loop = asyncio.get_running_loop()
-            imported = loop.run_in_executor(self._thread, _import_library) if self._last is None else None
-            self._last = call = loop.run_in_executor(self._thread, self._answer, work)
-            if imported is not None:
-                await imported
+            self._last = call = asyncio.create_task(in_own_thread(partial(self._answer, work)))
             await asyncio.wait((call,), timeout=CALL_S)
             late = Failure(Reason.UNREACHABLE, f"the Kubernetes API did not answer within {CALL_S:g} s")
             answer = call.result() if call.done() else late

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import json
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.kubernetes.client import BODY_BYTES_MAX, READ_S, Failure, _tls_context
 from kvorum.kubernetes.credentials import Follower
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     from kvorum.kubernetes.credentials import CredentialsApi
@@ -52,7 +54,7 @@ class Keys(Follower):
                 problems.append(f"the API server: {flaw}")
         for source in self._accounts.sources:
             try:
-                self._accounts.take_from(source, await asyncio.to_thread(_read_source, source))
+                self._accounts.take_from(source, await in_own_thread(partial(_read_source, source)))
             except (OSError, ValueError) as flaw:
                 problems.append(f"{source}: {flaw}")
         self._note("keys for ServiceAccounts cannot be read; those known before still count", "; ".join(problems))

@@ -10,6 +10,7 @@ import socket
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum.peers.limits import CONNECT_TIMEOUT_S
+from kvorum_idl.threads import in_own_thread
 
 if TYPE_CHECKING:
     import ssl
@@ -34,17 +35,17 @@ async def dial(
     Only TCP is timed: a kernel answers at once, however slow its process is with handshakes.
 
     Only the resolver limits the time of the lookup. While the first name server is down, each lookup takes five
-    seconds, and succeeds.
+    seconds, and succeeds. uvloop's own lookups share two threads, so two that hang would hold up all other dials.
 
     Raises:
         TimeoutError: No connection stood `CONNECT_TIMEOUT_S` after the lookup.
         OSError: The name has no address, or none can be reached; this is the last one's error.
 
     Cancel:
-        Leaves nothing behind. Safety: uvloop's own `create_connection` with a name would leave the lookup behind. If
-        DNS then answers with an error, that reaches the loop's exception handler, which ends the process.
+        The lookup ends unheard. Safety: after uvloop's own `create_connection` with a name, a late error of DNS would
+        reach the loop's exception handler, which ends the process.
     """
-    addresses = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    addresses = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
     problem: OSError | None = None
     name = None if tls is None else host.rstrip(".")  # certificates name hosts without the final dot
     async with asyncio.timeout(CONNECT_TIMEOUT_S):

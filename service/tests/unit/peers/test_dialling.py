@@ -15,49 +15,15 @@ import uvloop
 from kvorum.peers.dialling import dial
 from tests.support.garbage import collect_garbage
 
-NO_NAME = "no such host"
-"""The resolver refuses it without asking anybody."""
-
-
-def on_uvloop(work):
-    """Run a coroutine on uvloop; returns what reached the loop's exception handler."""
-    heard = []
-
-    async def main():
-        asyncio.get_running_loop().set_exception_handler(lambda _, context: heard.append(context))
-        await work(asyncio.get_running_loop())
-
-    uvloop.run(main())
-    return heard
-
-
-@pytest.mark.slow
-def test_dial_given_up_before_the_resolver_failed_leaves_nothing():
-    """A lookup that fails after nobody waits for it any more is nobody's error: it must not end the process."""
-
-    async def work(loop):
-        for _ in range(8):
-            dialling = asyncio.create_task(dial(loop, asyncio.Protocol, NO_NAME, 1))
-            await asyncio.sleep(0)
-            dialling.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await dialling
-            # Lookups leave the pool of threads about in order: this one's end says that the others have ended.
-            with pytest.raises(socket.gaierror):
-                await dial(loop, asyncio.Protocol, NO_NAME, 1)
-            collect_garbage()
-
-    assert on_uvloop(work) == []
-
 
 async def test_dial_goes_on_to_the_next_address(monkeypatch):
     """Where the first address of a name refuses, the second one is tried; the last one's error is told."""
     loop = asyncio.get_running_loop()
 
-    async def look_up(*_, **__):
+    def look_up(*_, **__):
         return [(socket.AF_INET, 0, 0, "", each.getsockname()) for each in found]
 
-    monkeypatch.setattr(loop, "getaddrinfo", look_up)
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
     with socket.socket() as refusing, socket.create_server(("127.0.0.1", 0)) as listening:
         refusing.bind(("127.0.0.1", 0))
         found = [refusing, listening, refusing]

@@ -133,15 +133,15 @@ async def test_peer_whose_address_is_silent_is_reported_before_a_dial_fails(pair
 async def test_link_comes_up_although_each_lookup_takes_longer_than_a_dial_may(pair, monkeypatch):
     """As while the first name server is down. The lookup moves the clock on."""
     loop, skipped_s = asyncio.get_running_loop(), []
-    clock, look_up = loop.time, loop.getaddrinfo
+    clock, look_up = loop.time, socket.getaddrinfo
 
-    async def slowly(host, port, **options):
+    def slowly(host, port, **options):
         if port == pair.proxies[1].port:
             skipped_s.append(dialling.CONNECT_TIMEOUT_S + 2)
-        return await look_up(host, port, **options)
+        return look_up(host, port, **options)
 
     monkeypatch.setattr(loop, "time", lambda: clock() + sum(skipped_s))
-    monkeypatch.setattr(loop, "getaddrinfo", slowly)
+    monkeypatch.setattr(socket, "getaddrinfo", slowly)
     pair.proxies[1].reset()
 
     await eventually(lambda: len(pair.owners[0].up) >= 2)

@@ -1,4 +1,9 @@
-"""Looks a name up without the event loop's pool of threads, where that cannot be used."""
+"""
+Runs a blocking call that looks a name up, in a daemon thread of its own.
+
+A lookup can hang for many seconds, and cannot be interrupted. In a pool of threads, it would hold up the other work of
+the pool, and the end of the process.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +25,7 @@ def _start_thread(function: Callable[[], None]) -> None:
         function()
 
 
-async def in_own_thread(look_up: Callable[[], T], start: Callable[[Callable[[], None]], None] = _start_thread) -> T:
+async def in_own_thread(call: Callable[[], T], start: Callable[[Callable[[], None]], None] = _start_thread) -> T:
     """What a blocking function returns or raises, in a thread that ``start`` makes for it."""
     loop = asyncio.get_running_loop()
     found: asyncio.Future[T] = loop.create_future()
@@ -32,11 +37,11 @@ async def in_own_thread(look_up: Callable[[], T], start: Callable[[Callable[[], 
     def run() -> None:
         with contextlib.suppress(RuntimeError):  # the loop was closed meanwhile
             try:
-                addresses = look_up()
+                result = call()
             except Exception as problem:  # noqa: BLE001 - belongs to whoever waits
                 loop.call_soon_threadsafe(tell, found.set_exception, problem)
             else:
-                loop.call_soon_threadsafe(tell, found.set_result, addresses)
+                loop.call_soon_threadsafe(tell, found.set_result, result)
 
     start(run)
     return await found
