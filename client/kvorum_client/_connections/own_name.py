@@ -10,15 +10,25 @@ from typing import Final
 NAME_CHARACTERS_MAX: Final = 48
 """So the call stays among the small messages that a busy node parses at once."""
 
+_given = ""
+
+
+def name_program(name: str) -> None:
+    """Have later connections tell this name, where the script's would say little. It must hold no secret."""
+    global _given  # noqa: PLW0603 - a process has one name
+    _given = name
+
 
 def own_name() -> dict[str, object]:
     """The fields of ``getStatus``, such as ``manage.py`` and ``web-7d9f``."""
-    names = {"program": _program(), "host": socket.gethostname()}
+    names = {"program": program_name(), "host": socket.gethostname()}
     return {field: name[:NAME_CHARACTERS_MAX].encode(errors="replace").decode() for field, name in names.items()}
 
 
-def _program() -> str:
-    """The module of ``python -m``, or the script's file. Safety: not ``sys.argv``, where arguments may be secrets."""
+def program_name() -> str:
+    """The given name, the module of ``python -m``, or the script's file. Safety: ``sys.argv`` may hold secrets."""
+    if _given:
+        return _given
     main = sys.modules.get("__main__")
     module = getattr(getattr(main, "__spec__", None), "name", "__main__")
     if module != "__main__":

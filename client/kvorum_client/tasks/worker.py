@@ -18,6 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base import log_thread
+from kvorum_client._connections.own_name import name_program
 from kvorum_client._former import keep_former_paths
 from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import KvorumError
@@ -56,6 +57,7 @@ if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
 
 def command(target: str, options: Mapping[str, Any]) -> int:
     """Be ``kvorum worker``; returns the exit code, or raises what the client does."""
+    name_program(f"kvorum worker {target}")  # `load` refuses all but a module and a name, before anything connects
     try:
         settings, program = Settings.of(options), Program.named(target)  # before the import changes this process
         logs.name_jobs()

@@ -12,6 +12,7 @@ import pytest
 
 import kvorum
 from kvorum.testing import Certificates, wait_for
+from kvorum_client._connections.own_name import program_name
 from tests.support.harness import KVORUM
 from tests.support.harness import kvorum as command
 from tests.support.patience import PatientCluster
@@ -33,6 +34,15 @@ with kvorum.connect(sys.argv[1]) as db:
         db.set((42, "\\x1b[2J"), 1)
         print(flush=True)
         time.sleep(0.05)
+"""
+ERRANDS = """
+import kvorum
+
+app = kvorum.Tasks()
+
+@app.task
+def count():
+    return app.db.increment("errands")
 """
 KEY = r"('shop', 42, '\x1b[2J')"
 
@@ -139,3 +149,21 @@ def test_node_that_is_down_is_named_and_the_others_are_shown(cluster):
     wait_for(lambda: top(cluster).returncode == 0, "the node's return", cluster.nodes)
     assert (done.returncode, done.stdout.startswith("2 of 3 nodes"), "till.py@" in done.stdout) == (6, True, True)
     assert f"the clients of node {cluster.spare.node_id} are missing" in done.stderr
+
+
+@pytest.mark.parametrize("start_method", ["fork", "spawn"])
+def test_worker_and_its_children_are_named_after_their_app(cluster, tmp_path, start_method):
+    """The job opens a connection of the child."""
+    (tmp_path / "errands.py").write_text(ERRANDS)
+    url = url_of(cluster, "shop", cluster.nodes, "shop")
+    arguments = [*KVORUM, "worker", "errands:app", "--concurrency", "1", "--start-method", start_method]
+    with subprocess.Popen(arguments, cwd=tmp_path, env=os.environ | {"KVORUM_URL": url}) as worker:
+        try:
+            with kvorum.connect(url) as db:
+                kvorum.Tasks(db).named("errands.count").enqueue().result(120)
+            rows = json.loads(top(cluster, "-o", "json").stdout)["clients"]
+        finally:
+            worker.terminate()
+
+    programs = {row["program"] for row in rows if row["user"] == "shop"}
+    assert programs - {"till.py", program_name()} == {"kvorum worker errands:app"}

@@ -16,6 +16,7 @@ import re
 import sys
 from typing import TYPE_CHECKING, Final, Self, TypeAlias
 
+from kvorum_client._connections.own_name import name_program, program_name
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.tasks._api.naming import importable_name
 from kvorum_client.tasks._api.settings import UsageError
@@ -68,6 +69,8 @@ class Program:
     variables: dict[str, str] = dataclasses.field(default_factory=lambda: dict(os.environ))
     path: list[str] = dataclasses.field(default_factory=lambda: [*map(str, sys.path)])
     arguments: list[str] = dataclasses.field(default_factory=lambda: [*sys.argv])
+    name: str = dataclasses.field(default_factory=program_name)
+    """What ``kvorum top`` calls the parent, and so its children."""
     former_names: dict[str, str] = dataclasses.field(default_factory=dict)
     """Those of the parent's tasks. They depend on how the parent was started, so a child cannot find them itself."""
 
@@ -100,6 +103,7 @@ class Program:
     def load(self) -> Tasks:
         """Import it into this process."""
         sys.argv[:] = self.arguments
+        name_program(self.name)
         if self.script is not None:
             sys.modules["__main__"] = _import_script(*self.script)
         loader = pickle.loads(self.loader)  # noqa: S301 - from this worker's parent

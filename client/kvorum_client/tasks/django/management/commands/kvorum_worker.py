@@ -16,6 +16,7 @@ from django.core.exceptions import ImproperlyConfigured
 from django.core.management import BaseCommand, CommandError
 from django.utils.module_loading import autodiscover_modules
 
+from kvorum_client._connections.own_name import name_program
 from kvorum_client.database import KvorumError
 from kvorum_client.tasks import worker
 from kvorum_client.tasks._api.settings import queues_of
@@ -50,6 +51,7 @@ class Command(BaseCommand):
 
     def handle(self, *_: Any, modules: list[str], backend: str, **options: Any) -> None:
         """Import the tasks, and work."""
+        name_program("manage.py kvorum_worker")
         try:
             app = _load(backend, modules)
             if spawn.is_child:
