@@ -15,6 +15,7 @@ from cluster.diagnostics import collect
 from cluster.faults import Faults
 from cluster.images import build
 from cluster.release import ROOT, Release
+from cluster.teardown import delete_namespaces
 from cluster.writers import Writers
 from tests.support.object_store import Weed
 from tests.support.tools import require
@@ -105,7 +106,7 @@ def new_namespace(request: pytest.FixtureRequest, artifacts: Path, profile: str)
         kept = os.environ.get("KVORUM_E2E_ARTIFACTS")
         for name in names:
             collect(Kubectl(name), (ROOT / kept / request.node.name if kept else artifacts) / name)
-    Kubectl()("delete", "namespace", *names, "--wait=true", "--timeout=170s", timeout_s=180)
+    delete_namespaces(names)
 
 
 @pytest.fixture
