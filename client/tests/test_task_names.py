@@ -119,3 +119,52 @@ def test_imported_task_does_not_take_the_jobs_of_a_script():
     task = app.task(publish)
 
     assert (app.find(f"{__name__}.publish"), app.find("__mp_main__.publish")) == (task, None)
+
+
+TWICE = """
+import importlib, multiprocessing, sys
+from common import app
+
+class Print:
+    def __call__(self): ...
+    def send(self): ...
+
+def add_tasks():
+    @app.task
+    def publish(): ...
+
+    @app.on_failure
+    def alarm(job): ...
+
+    app.schedule("daily", publish, every=86400)
+
+add_tasks()
+for function in Print(), Print().send, lambda: None:
+    app.task(function)
+
+def serve():
+    module = importlib.import_module("twice")
+    print(*app.tasks, *app.hooks.failures)
+    try:
+        module.add_tasks()
+    except ValueError as problem:
+        print(problem)
+
+if __name__ == "__main__":
+    child = multiprocessing.get_context(sys.argv[1]).Process(target=serve)
+    child.start()
+    child.join()
+"""
+
+
+@pytest.mark.parametrize("start_method", ["fork", "spawn"])
+def test_script_may_be_imported_under_its_own_name_too(python, tmp_path, start_method):
+    """As ``uvicorn.run("twice:web")`` does. A second closure from one module is still refused."""
+    (tmp_path / "common.py").write_text("import kvorum\napp = kvorum.Tasks('memory:')")
+    (tmp_path / "twice.py").write_text(TWICE)
+    names = "add_tasks.<locals>.publish", "Print", "Print.send", "<lambda>", "add_tasks.<locals>.alarm"
+
+    known, refusal = python("twice.py", start_method).splitlines()
+
+    assert known.split() == [f"twice.{name}" for name in names]
+    assert refusal.startswith("there is a task 'twice.add_tasks.<locals>.publish' already")

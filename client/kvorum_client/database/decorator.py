@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client.database.aio import AsyncDatabase
 from kvorum_client.database.blocking import Database
 from kvorum_client.database.transactions.aio import AsyncTransaction
@@ -87,7 +88,7 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
         msg = f"{function.__qualname__} is a transaction: call it with a database or a transaction"
         raise TypeError(msg)
 
-    return called
+    return awaited(called) if inspect.iscoroutinefunction(function) else called
 
 
 def _run(

@@ -9,6 +9,7 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
 from kvorum_client.database import AsyncTransaction, InvalidRequestError, QuotaExceededError, Subspace
@@ -114,6 +115,7 @@ class AsyncQueue:
             raise ValueError(msg)
         return must_be_awaited(tr, f"queue.{name}", step(tr.client))
 
+    @awaited
     def put(
         self,
         value: Any,
@@ -175,6 +177,7 @@ class AsyncQueue:
             if self._closed:
                 await self.close()
 
+    @awaited
     def finish(self, job: Job, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """
         Acknowledge a job as done. With ``tr``, this commits together with that transaction's writes.

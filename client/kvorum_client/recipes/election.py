@@ -9,6 +9,7 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
 from kvorum_client import WatchRange
+from kvorum_client._base.awaited import awaited
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
 from kvorum_client.database import AsyncLock, KvorumError
@@ -135,6 +136,7 @@ class AsyncElection:
         with self._step_down() as lock:
             await lock.release()
 
+    @awaited
     def confirm(self, tr: AsyncTransaction) -> Coroutine[Any, Any, None]:
         """Make a transaction commit only if this candidate is the leader. Raises LeaseLostError if it is not."""
         return self._candidacy.confirm(tr)

@@ -9,6 +9,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
 from uuid import UUID
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import key_pages
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, transactional
@@ -71,20 +72,24 @@ class AsyncTable(Generic[R]):
             if not stored.indexes[spec.name].filled:
                 await self._fill(db, place, spec.name)
 
+    @awaited
     def put(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
         """Store a record, in place of the one with its key. See `Table.put`."""
         row = self._shape.row(record)
         key = self._packed(getattr(record, self._key))
         return self._put(_source(db), key, row, None if ttl is None else ttl_of(ttl))
 
+    @awaited
     def get(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, R | None]:
         """Return the record with this key, or None."""
         return self._get(_source(db), self._packed(key))
 
+    @awaited
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
         """Delete the record with this key, and return whether it existed."""
         return self._delete(_source(db), self._packed(key))
 
+    @awaited
     def page(
         self,
         db: _Source,
@@ -209,6 +214,7 @@ class AsyncIndex(Generic[R]):
     def __init__(self, table: AsyncTable[R], spec: Spec, kinds: list[set[int | None]]) -> None:
         self._table, self._spec, self._kinds = table, spec, kinds
 
+    @awaited
     def get(self, db: _Source, *values: object) -> Coroutine[Any, Any, R | None]:
         """Return the record that has these values in a unique index, or None."""
         if not self._spec.unique or len(values) != len(self._kinds):
@@ -216,6 +222,7 @@ class AsyncIndex(Generic[R]):
             raise TypeError(msg)
         return self._get(_source(db), self._span(db, values, None, None).stem)
 
+    @awaited
     def page(
         self,
         db: _Source,

@@ -8,6 +8,7 @@ import inspect
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._base.inline import on_loop
 
 if TYPE_CHECKING:
@@ -148,6 +149,7 @@ def must_have_begun(writes: list[Any]) -> None:
 def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Have an async method return a `Pending`."""
 
+    @awaited
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         return Pending(method(*arguments, **options))
@@ -158,6 +160,7 @@ def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Corouti
 def writes_if_awaited(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Have an async method of a transaction return a `noted_step`."""
 
+    @awaited
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         return noted_step(arguments[0], method(*arguments, **options))

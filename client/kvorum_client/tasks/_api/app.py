@@ -12,6 +12,7 @@ from datetime import datetime
 from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._base.pickling import refuses_plain_pickle
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
@@ -216,6 +217,7 @@ class Task(Generic[P, R]):
         must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
         return self.app.connection.run(Step(tr.transaction.client, self._put(job, tr.transaction)))
 
+    @awaited
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """
         Enqueue a job and return its handle. Async version of `enqueue`.
@@ -610,9 +612,15 @@ def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signatu
 
 
 def _is_reloaded(old: Any, new: Any) -> bool:
-    """Lambdas, closures, partials and bound methods share their names with others; a module's function does not."""
+    """
+    Whether a module was run again: it was reloaded, or it is a script that was imported under its own name too.
+
+    Within one module, lambdas, closures, partials and bound methods share their names with others.
+    """
     name = name_of(new)
-    return name == name_of(old) and "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
+    is_imported_script = getattr(old, "__module__", None) != getattr(new, "__module__", None)
+    is_unique = "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
+    return name == name_of(old) and (is_imported_script or is_unique)
 
 
 def _whole(name: str, given: Any, least: int, most: int) -> int:

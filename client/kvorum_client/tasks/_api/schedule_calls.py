@@ -7,6 +7,7 @@ from datetime import UTC
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import AsyncTransaction, Transaction
@@ -79,6 +80,7 @@ class ScheduleCalls:
         """
         self._now(self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap), tr)
 
+    @awaited
     def aset_schedule(
         self,
         name: str,
@@ -100,6 +102,7 @@ class ScheduleCalls:
         """Pause a schedule, so that it enqueues no jobs. Raises ScheduleNotFoundError for an unknown name."""
         self._now(partial(stored_schedules.pause, name=_name(name)), tr)
 
+    @awaited
     def apause_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """Pause a schedule, so that it enqueues no jobs. Async version of `pause_schedule`."""
         return self._later("apause_schedule", partial(stored_schedules.pause, name=_name(name)), tr)
@@ -112,6 +115,7 @@ class ScheduleCalls:
         """
         self._now(partial(stored_schedules.pause, name=_name(name), paused=False), tr)
 
+    @awaited
     def aresume_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """Resume a paused schedule. Async version of `resume_schedule`."""
         return self._later("aresume_schedule", partial(stored_schedules.pause, name=_name(name), paused=False), tr)
@@ -131,6 +135,7 @@ class ScheduleCalls:
         """
         return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
+    @awaited
     def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
         """Enqueue a schedule's job now, and return the job's handle. Async version of `run_schedule`."""
         return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
@@ -144,6 +149,7 @@ class ScheduleCalls:
         """
         return self._now(partial(stored_schedules.delete, name=_name(name)), tr)
 
+    @awaited
     def adelete_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, bool]:
         """Delete a schedule, and return whether it existed. Async version of `delete_schedule`."""
         return self._later("adelete_schedule", partial(stored_schedules.delete, name=_name(name)), tr)
@@ -160,6 +166,7 @@ class ScheduleCalls:
         """
         return self._now(_listing(prefix, after, limit), tr)
 
+    @awaited
     def alist_schedules(
         self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: AsyncTransaction | None = None
     ) -> Coroutine[Any, Any, list[ScheduleInfo]]:

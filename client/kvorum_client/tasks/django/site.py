@@ -15,6 +15,7 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
+from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs.job_clock import new_id
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import TooLargeError
@@ -91,6 +92,7 @@ class SiteTask(Task[P, R]):
         handle.id = self.submit(args, kwargs, lambda job: setattr(handle, "id", job.id)).id
         return handle
 
+    @awaited
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """Enqueue a job, in the thread that has the caller's SQL connections. Async version of `enqueue`."""
         if "tr" in self._using:
