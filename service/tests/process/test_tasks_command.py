@@ -29,7 +29,8 @@ async def test_jobs_are_listed_shown_and_changed(tmp_path):
         listed = json.loads(await run("list", "--output", "json"))
         assert [len(listed[name]) for name in ("queues", "workers", "schedules")] == [1, 1, 1]
         assert (
-            await run("jobs", "mail", "dead") == f'{ids["dead"]}\tmail\t1\t[["fail", "mail"], {{}}]\tValueError: mail\n'
+            await run("jobs", "mail", "dead")
+            == f'{ids["dead"]}\tmail\t1\t[["fail", "mail"], {{}}]\tValueError: mail and a second line\n'
         )
         assert (await run("jobs", "mail", "done")).endswith('\t{"sent": "mail"}\n')
         assert json.loads(await run("show", ids["done"]))["result"] == {"sent": "mail"}

@@ -51,7 +51,7 @@ function open(reason) {
   leaving.abort();
   leaving = new AbortController();
   const view = reason ? { draw: () => loginForm(reason) } : make(Object.fromEntries(new URLSearchParams(query)), leaving.signal);
-  shown = { section, title, ...view };
+  shown = Object.assign(view, { section, title }); // not a copy: `main` may be a getter
   state.dialog = null;
   loginError = "";
   state.draw();
