@@ -54,9 +54,13 @@ async def changes(question: Question) -> dict[str, Any]:
 
 
 async def stored_at(question: Question) -> bytes:
-    """What a key held at a version."""
+    """What a key held from one version to a last one. The first leaves history long before the value does."""
+    key, first = question.key(), question.get("version", int)
     try:
-        value = await question.inspector.value(question.key(), question.get("version", int))
+        try:
+            value = await question.inspector.value(key, first)
+        except TransactionTooOldError:
+            value = await question.inspector.value(key, question.get("last", int) or first)
     except TransactionTooOldError:
         invalid("History does not reach back to this value any more.")
     if value is None:
@@ -74,13 +78,16 @@ async def earlier_values(question: Question) -> dict[str, Any]:
     The latest writes of a key, the newest first, and what it held before them.
 
     Change records are in the order of all commits. So it reads ever more of the newest, until it has enough, history
-    ends, or its time is up.
+    ends, or its time is up. A page that knows the writes up to a version asks only for those after it; the answer
+    says whether it joins them without a gap.
     """
-    key, now = question.key(), await question.version()
-    oldest = (await question.client.status()).low_watermark
+    key, after = question.key(), question.get("after", int)
+    now = question.get("until", int) or await question.version()
+    watermark = (await question.client.status()).low_watermark
+    oldest = max(after, watermark)
     found: list[dict[str, Any]] = []
     start, reach, is_complete = now, FIRST_VERSIONS, False
-    farthest = math.inf if question.get("far", bool) else NEAR_VERSIONS
+    farthest = math.inf if after or question.get("far", bool) else NEAR_VERSIONS
     with contextlib.suppress(TimeoutError, ReadTimeoutError):
         async with asyncio.timeout(HISTORY_S):
             while not is_complete and len(found) <= VALUES_MAX and reach <= farthest:
@@ -91,7 +98,8 @@ async def earlier_values(question: Question) -> dict[str, Any]:
                     oldest = max(oldest + 1, (await question.client.status()).low_watermark)
                     continue
                 is_complete, reach = start == oldest, reach * 8
-    return {"values": found[::-1][:VALUES_MAX], "complete": is_complete, "full": len(found) > VALUES_MAX}
+    joins = is_complete and start == after > 0
+    return {"values": found[::-1][:VALUES_MAX], "complete": is_complete, "joins": joins, "watermark": watermark}
 
 
 async def _since(question: Question, key: bytes, start: int, until: int) -> list[dict[str, Any]]:
@@ -99,14 +107,12 @@ async def _since(question: Question, key: bytes, start: int, until: int) -> list
     found: deque[dict[str, Any]] = deque(maxlen=VALUES_MAX + 1)
     before = await question.inspector.value(key, start)
     if before is not None:
-        # It is named by the last version that has it, which stays in history for longest.
-        found.append({"version": until, "type": "before", **values.preview(before, question.cbor)})
+        found.append({"version": start, "type": "before", **values.preview(before, question.cbor)})
     while start < until:
         reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
         for event in reply.events:
-            if event.type == "set" or (found and "size" in found[-1]):  # a clear may have found nothing
-                if found and found[-1]["type"] == "before":
-                    found[-1]["version"] = event.version - 1
+            is_change = event.type == "set" or event.expired or (found and "size" in found[-1])
+            if is_change and event.version <= until:  # a clear may have found nothing
                 found.append(_event(question, event))
         if reply.resume_version == start:
             await asyncio.sleep(0.05)  # this node is behind the one that named the version

@@ -1,44 +1,53 @@
-// One key: its value, an editor, and its earlier values.
+// One key: its value, its time to live, and its earlier values.
 
 import { h } from "./dom.js";
+import { editorCard, openEditor } from "./editor.js";
 import { EVENT_TONES, breadcrumbs } from "./keys.js";
 import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, loaded, names, preview, table } from "./parts.js";
-import { ask, follow, insist, notify, resource, state } from "./state.js";
-import { FORMS, draftOf, obstacle, valueBox } from "./value.js";
+import { ask, follow, notify, resource, state } from "./state.js";
+import { fate, keeps, timeLeft, ttlFields, ttlOf } from "./ttl.js";
+import { FORMS, valueBox } from "./value.js";
 
 const VALUES_SHOWN = 20;
 
 export function keyView({ key, family }, signal) {
   const which = { key, family };
-  const page = { which, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, later: [] };
+  const page = { which, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, wasToEnd: false };
+  // The value and its history are of one version, and are shown together. Only the first value does not wait for that.
   page.key = resource(async () => {
+    const known = page.key.data;
     const found = await ask("key", which);
-    // Only now: changes are followed from this version on, and an older history would leave a gap.
-    if (!page.history.askedAt) insist(signal, page.history);
+    page.wasToEnd ||= found.ttl_s !== null || found.lease !== null;
+    if (known) return { ...found, history: await historyUntil(page, found.version, known.history) };
+    setTimeout(page.key.load);
     return found;
   });
-  page.history = resource(() => ask("history", { ...which, far: page.isFar }));
-  page.reload = () => Promise.all([page.key.load(), page.history.load()]);
-  follow(signal, page.key, which, (news) => {
-    page.later = [...news.events.reverse(), ...page.later].slice(0, VALUES_SHOWN);
-    page.hasGaps ||= news.missed;
-  });
+  follow(signal, page.key, which);
   const draw = (data) => [breadcrumbs(data, family), h("div.split.even", valueCard(page, data), historyCard(page, data))];
-  const tools = () => page.key.data?.value && action("Delete key", () => remove(page), { class: "danger" });
+  const tools = () => page.key.data?.value && [
+    action("Change TTL", () => expire(page)),
+    action("Delete key", () => remove(page), { class: "danger" }),
+  ];
   return { main: page.key, draw: () => [heading("Key", "", tools()), loaded(page.key, draw)] };
 }
 
+/** The key's values up to a version, the newest first and without a gap. Those that are known are not asked for again. */
+async function historyUntil(page, until, known) {
+  const far = page.isFar;
+  const found = await ask("history", { ...page.which, far, until, after: known?.far === far ? known.until : 0 });
+  const isNew = ({ type }) => type !== "before" || !known.values.length;
+  const values = (found.joins ? [...found.values.filter(isNew), ...known.values] : found.values)
+    .map((event, place, all) => ({ ...event, last: place ? all[place - 1].version - 1 : until }))
+    .filter(({ last }) => last >= found.watermark);
+  return { far, until, values: values.slice(0, VALUES_SHOWN), complete: (found.joins ? known : found).complete };
+}
+
 function valueCard(page, { value, ttl_s: ttl, lease }) {
-  if (state.editing && state.editors.has(page.id)) return editorCard(page, value);
+  if (state.editing && state.editors.has(page.id)) return editorCard(page);
   if (!value) return card("Value", null, empty("There is no such key", "The key was deleted, has expired, or was never written."));
   const form = value.forms[page.chosen] == null ? value.form : page.chosen;
   const choose = (name) => () => ((page.chosen = name), state.draw());
-  function edit() {
-    if (obstacle(value, form)) return notify(obstacle(value, form));
-    const draft = draftOf(value, form);
-    state.editors.set(page.id, { form, tag: value.tag, draft, text: draft, error: null });
-    state.draw();
-  }
+  const edit = () => openEditor(page, value, form);
   const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => notify(error.message));
   const fact = (name, text) => h("div", h("dt.muted", name), h("dd", text));
   const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).filter(([name]) => name in value.forms).map(([name, title]) =>
@@ -47,48 +56,8 @@ function valueCard(page, { value, ttl_s: ttl, lease }) {
     valueBox(value, form),
     h("dl.facts",
       fact("Size", bytes(value.size) + (value.cut ? "; only the first 128 KiB are shown" : "")),
-      fact("Time to live", lease ? "that of its lease" : ttl === null ? "none" : duration(ttl - page.key.age())),
+      fact("Time to live", lease ? "that of its lease" : ttl === null ? "none" : timeLeft(page.key)),
       fact("Lease", lease ? `${lease}, ${duration(ttl)}` : "none")));
-}
-
-/**
- * It keeps the tag of the value with which it began, so a save does not replace one that its user has not seen.
- * What was typed outlasts a visit to another view.
- */
-function editorCard(page, present) {
-  const editor = state.editors.get(page.id);
-  function leave() {
-    state.editors.delete(page.id);
-    state.draw();
-    document.getElementById("edit")?.focus();
-  }
-  async function save(event) {
-    event.preventDefault();
-    const { text } = editor;
-    try {
-      if (text !== editor.draft || editor.isReplacing) await ask("save", { ...page.which, tag: editor.tag, form: editor.form, text });
-      await page.reload();
-      leave();
-      notify("Saved.");
-    } catch (error) {
-      editor.error = error;
-      if (error.code === "conflict") Object.assign(editor, { tag: error.value?.tag ?? "", isReplacing: true });
-      state.draw();
-    }
-  }
-  const oninput = (event) => (editor.text = event.target.value);
-  const onkeydown = (event) => void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form.requestSubmit());
-  const mounted = (node) => ((node.value = editor.text), node.focus());
-  const theirs = editor.error?.value;
-  return card(`Edit as ${FORMS[editor.form]}`, null,
-    h("form.stack.padded", { key: editor, onsubmit: save },
-      h("textarea.mono", { rows: 14, spellcheck: "false", "aria-label": "Value", oninput, onkeydown, mounted }),
-      h("div.stack.close", { role: "alert" },
-        editor.error
-          ? banner("critical", editor.error.text, theirs && " It is now:")
-          : (present?.tag ?? "") !== editor.tag && banner("warning", "Somebody has changed this key since you began."),
-        theirs && valueBox(theirs, theirs.form, "Their value")),
-      h("div.tools.end", button("Cancel", leave), h("button.primary", editor.isReplacing ? "Save mine anyway" : "Save"))));
 }
 
 /** Versions have no times, but the leader notes its latest one every few seconds. */
@@ -101,61 +70,71 @@ function written(version) {
   return `${versions[place - 1]?.[0] - age < 3 * step ? "" : "over "}${duration(age)} ago`;
 }
 
-function historyCard(page, { value }) {
+function historyCard(page, { value, history }) {
+  if (!history) return card("History", null, h("p.muted.loading", "Loading…"));
+  const { values, complete } = history;
   const kept = state.cluster.data?.retention_s;
-  const draw = ({ values, complete, full }) => {
-    const all = [...page.later.filter((event) => event.version > (values[0]?.version ?? 0)), ...values].slice(0, VALUES_SHOWN);
-    const row = (event, place) => ({
-      key: event.version,
-      cells: [
-        h("span.mono", { title: `version ${event.version}` },
-          event.type === "before" ? "earlier" : "…" + String(event.version).slice(-6)),
-        h("span.muted", event.type === "before" ? "–" : written(event.version)),
-        event.size === undefined
-          ? badge(EVENT_TONES[event.type], event.type)
-          : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
-        event.size !== undefined && (!place && value ? badge("info", "current") : action("Put this back", () => look(page, event))),
-      ],
-    });
-    const further = () => ((page.isFar = true), page.history.load());
-    return [
-      all.length
-        ? table(["Version.tight", "Written.tight", "Value.wide", "Actions.num.bare"], all.map(row))
-        : empty("No earlier values", "The history has no earlier value of this key."),
-      h("p.muted.foot",
-        kept && `A replaced value is kept for ${duration(kept)} (mvcc.retention_seconds). `,
-        full ? `The latest ${VALUES_SHOWN}.`
-          : complete ? "The history has no older values." : "Older values were not searched. ",
-        !full && !complete && !page.isFar && button("Look further back", further),
-        page.hasGaps && " The key changes so fast that some values are left out."),
-    ];
-  };
-  return card("History", null, loaded(page.history, draw));
+  const row = (event, place) => ({
+    key: event.version,
+    cells: [
+      h("span.mono", { title: `version ${event.version}` },
+        event.type === "before" ? "earlier" : "…" + String(event.version).slice(-6)),
+      h("span.muted", event.type === "before" ? "–" : written(event.version)),
+      event.size === undefined
+        ? badge(EVENT_TONES[event.type], event.type)
+        : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
+      event.size !== undefined && (!place && value ? badge("info", "current") : action("Put this back", () => look(page, event))),
+    ],
+  });
+  const further = () => ((page.isFar = true), page.key.load());
+  const isFull = values.length === VALUES_SHOWN;
+  return card("History", null, h("div.stack",
+    values.length
+      ? table(["Version.tight", "Written.tight", "Value.wide", "Actions.num.bare"], values.map(row))
+      : empty("No earlier values", "The history has no earlier value of this key."),
+    h("p.muted.foot",
+      kept && `A replaced value is kept for ${duration(kept)} (mvcc.retention_seconds). `,
+      isFull ? `The latest ${VALUES_SHOWN}.` : complete ? "The history has no older values." : "Older values were not searched. ",
+      !isFull && !complete && !history.far && button("Look further back", further))));
 }
 
-/** Change the key unless it differs from what is shown now. */
+/** What a dialog does: change the key, unless it differs from what is shown now. */
 function change(page, name, fields, done) {
-  const tag = page.key.data.value?.tag;
-  return async () => {
-    await ask(name, { ...page.which, ...fields, tag }).finally(page.reload);
+  const { value, lease } = page.key.data;
+  return async (typed) => {
+    await ask(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag, lease }).finally(page.key.load);
     return done;
   };
 }
 
 /** Show an earlier value, and offer to put it back if edits are allowed. */
-async function look(page, { version }) {
-  const putBack = change(page, "put-back", { version }, "The value was put back.");
-  const value = await ask("earlier", { ...page.which, version }).catch((error) => notify(error.text));
+async function look(page, { version, last }) {
+  const { data } = page.key;
+  const putBack = change(page, "put-back", { version, last }, "The value was put back.");
+  const end = data.value
+    ? h("p.muted", keeps(page.key))
+    : [h("p.muted", "The history has no time to live and no lease."), ttlFields(!page.wasToEnd && fate(data) !== "expired")];
+  const value = await ask("earlier", { ...page.which, version, last }).catch((error) => notify(error.text));
   if (!value) return;
   const content = [
-    h("p", names(page.key.data.path), ` held ${bytes(value.size)} at version ${version}:`),
+    h("p", names(data.path), ` held ${bytes(value.size)} at version ${version}:`),
     valueBox(value, value.form, "Earlier value"),
-    state.editing && !page.key.data.value && banner("warning", "The key comes back without a time to live or a lease."),
+    state.editing && end,
   ];
-  confirm(state.editing ? "Put this value back?" : "An earlier value", state.editing && "Put back", content, putBack);
+  return confirm(state.editing ? "Put this value back?" : "An earlier value", state.editing && "Put back", content, putBack);
+}
+
+function expire(page) {
+  const { path, lease, ttl_s: ttl } = page.key.data;
+  const content = [
+    h("p", names(path), lease ? ` ends with lease ${lease}.` : ttl === null ? " has no time to live." : ` has ${timeLeft(page.key)} left.`),
+    lease && banner("warning", "The key leaves its lease. It then stays when its program ends, and a lock that it stands for stays taken."),
+    ttlFields(false),
+  ];
+  return confirm("Change the time to live?", "Change", content, change(page, "expire", {}, "The time to live was changed."));
 }
 
 function remove(page) {
   const content = h("p", names(page.key.data.path), " is deleted. You can put its value back for as long as history has it.");
-  confirm("Delete this key?", "Delete", content, change(page, "delete", {}, "The key was deleted."));
+  return confirm("Delete this key?", "Delete", content, change(page, "delete", {}, "The key was deleted."));
 }

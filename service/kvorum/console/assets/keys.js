@@ -5,7 +5,7 @@ import {
   action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table, visit,
 } from "./parts.js";
 import { ask, follow, loadUntil, notify, resource, state } from "./state.js";
-import { FORMS } from "./value.js";
+import { FORMS, toStore } from "./value.js";
 
 const CHANGES_SHOWN = 30;
 const FRESH_MS = 2000;
@@ -60,7 +60,7 @@ export function keysView(fields, signal) {
     folder && !family && h("a.button", { href: link("space", { folder }) }, "Space in here"),
     subspaces().length > 0 && button(isMeasuring ? "Measuring…" : "Measure sizes", measure, { disabled: isMeasuring }),
     action("New key", () => create(fields, page.data), { class: "primary" }),
-    !text && page.data.path.length > 0 && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
+    !text && page.data.path.length > 0 && page.data.writable === "all" && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
   ];
   return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
 }
@@ -143,7 +143,7 @@ function create({ folder, family }, { home, path, cbor }) {
       : 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
   return confirm("New key", "Create", content, async (typed) => {
-    const { key } = await ask("create", { ...typed, raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
+    const { key } = await ask("create", { ...typed, text: toStore(typed.form, typed.text), raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
     location.hash = link("key", { key, family });
     return "The key was created.";
   });

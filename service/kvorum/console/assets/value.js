@@ -49,14 +49,32 @@ export function draftOf(value, form) {
   return form === "text" ? text : laidOut(text).map(([part]) => part).join("");
 }
 
+/** What was typed, without the layout that `draftOf` adds: that can be several times as large as the value. */
+export function bare(form, text) {
+  if (form === "text") return text;
+  return form === "hex" ? text.replace(/(?<=^|\s)(\S\S)\s+/g, "$1") : (text.match(TOKEN) ?? []).join("");
+}
+
+/** The same for a request. JSON is checked as it was typed, so that an error names the right line. */
+export function toStore(form, text) {
+  try {
+    if (form === "json" || form === "cbor") JSON.parse(text.replace(/^\ufeff/, ""));
+  } catch (error) {
+    throw { code: "invalid", text: `This is no JSON: ${error.message}. A string needs straight double quotes.` };
+  }
+  return bare(form, text);
+}
+
 /** Why a value cannot be edited in this form, if so. */
 export function obstacle(value, form) {
   if (value.starred) return "This value names a session, and the console shows stars in place of that name.";
   if (form === "cached") return "These are only the texts and numbers in a cache's entry. Edit it as Hex.";
-  if (value.size > (form === "hex" ? 18 : 56) * 1024) return `This value is too large to edit as ${FORMS[form]}. Use kvorum set.`;
+  if (value.cut) return tooLarge(form);
   if (form === "cbor" && value.lossy) return "As JSON, this value would lose its types, such as a UUID or bytes. Edit it as Hex.";
   return form === "text" && value.forms.text.includes("\r") && "A browser would change the line ends of this text. Edit it as Hex.";
 }
+
+export const tooLarge = (form) => `This value is too large to edit as ${FORMS[form]}. Use kvorum set.`;
 
 function content(value, form, isCall) {
   if (form === "text" || form === "cached") return value.forms[form];

@@ -118,17 +118,28 @@ async def test_hot_key_shows_its_latest_values(page, db) -> None:
     assert (len(news["events"]), news["missed"]) == (history.CHANGES_MAX, True)
 
 
-async def test_value_before_the_changes_is_named_by_its_last_version(page, db, monkeypatch) -> None:
-    """An older version would leave history long before the value does."""
+async def test_history_begins_with_the_value_before_the_changes(page, db, monkeypatch) -> None:
+    """It reads further back only on request."""
     monkeypatch.setattr(history, "FIRST_VERSIONS", 8)
     monkeypatch.setattr(history, "NEAR_VERSIONS", 8)
     await db.set("k", 1)
     await asyncio.gather(*(db.add("other", 1) for _ in range(20)))
     await db.set("k", 2)
-    found = await page.ask("history", key=KEY)
-    latest, before = found["values"]
-    assert (before["type"], before["version"], found["complete"]) == ("before", latest["version"] - 1, False)
-    assert (await page.ask("history", key=KEY, far=True))["complete"]
+    assert await earlier(page) == [("set", "2"), ("before", "1")]
+    assert [(await page.ask("history", key=KEY, far=far))["complete"] for far in (False, True)] == [False, True]
+
+
+async def test_history_between_two_versions_says_whether_it_has_a_gap(page, db, monkeypatch) -> None:
+    """A later write is no part of it."""
+    monkeypatch.setattr(history, "FIRST_VERSIONS", 2)
+    monkeypatch.setattr(history, "VALUES_MAX", 2)
+    versions = []
+    for number in range(6):
+        await db.set("k", number)
+        versions.append((await page.ask("key", key=KEY))["version"])
+    for after, joins in ((versions[3], True), (versions[0], False)):
+        found = await page.ask("history", key=KEY, after=after, until=versions[4])
+        assert ([each["preview"] for each in found["values"]], found["joins"]) == (["4", "3"], joins)
 
 
 async def test_previews(page, db) -> None:

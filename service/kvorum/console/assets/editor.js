@@ -1,0 +1,87 @@
+// The editor of a key's value. What was typed outlasts a visit to another view.
+// Save and Ctrl+Enter always name the value with which the edit began, so they never replace another one.
+
+import { h } from "./dom.js";
+import { banner, button, card } from "./parts.js";
+import { ask, fits, notify, state } from "./state.js";
+import { fate, keeps, ttlFields, ttlOf } from "./ttl.js";
+import { FORMS, bare, draftOf, obstacle, toStore, tooLarge, valueBox } from "./value.js";
+
+const FATES = { expired: "This key has expired.", deleted: "Somebody has deleted this key." };
+
+const canSend = (page, { tag, form, text }) => fits({ ...page.which, tag, form, text: bare(form, text) });
+
+export function openEditor(page, value, form) {
+  const draft = draftOf(value, form);
+  const editor = { form, tag: value.tag, draft, text: draft, wasToEnd: page.wasToEnd, error: null, conflict: null, isSaving: false };
+  const why = obstacle(value, form) || (!canSend(page, editor) && tooLarge(form));
+  if (why) return notify(why);
+  state.editors.set(page.id, editor);
+  state.draw();
+}
+
+function leave(page) {
+  state.editors.delete(page.id);
+  state.draw();
+  document.getElementById("edit")?.focus();
+}
+
+async function save(page, editor, fields) {
+  if (editor.isSaving) return;
+  Object.assign(editor, { isSaving: true, error: null });
+  state.draw();
+  const { form, text } = editor;
+  try {
+    await ask("save", { ...page.which, form, text: toStore(form, text), ...fields }).finally(page.key.load);
+    leave(page);
+    notify("Saved.");
+  } catch (error) {
+    editor[error.code === "conflict" ? "conflict" : "error"] = error;
+  }
+  editor.isSaving = false;
+  state.draw();
+}
+
+export function editorCard(page) {
+  const editor = state.editors.get(page.id);
+  function onsubmit(event) {
+    event.preventDefault();
+    return save(page, editor, { tag: editor.tag, ...(editor.text === editor.draft && { untouched: true, text: null }) });
+  }
+  function oninput(event) {
+    editor.text = event.target.value;
+    editor.isTooLarge = !canSend(page, editor);
+    state.draw();
+  }
+  const onkeydown = (event) => void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form.requestSubmit());
+  const mounted = (node) => ((node.value = editor.text), node.focus());
+  const { value } = page.key.data;
+  const news = value ? value.tag !== editor.tag && "Somebody has changed this key since you began." : gone(page);
+  return card(`Edit as ${FORMS[editor.form]}`, null,
+    h("div.stack.padded", { key: editor },
+      h("form.stack", { onsubmit },
+        h("textarea.mono", { rows: 14, spellcheck: "false", "aria-label": "Value", readonly: editor.isSaving, oninput, onkeydown, mounted }),
+        h("div.tools.end", button("Cancel", () => leave(page), { disabled: editor.isSaving }), h("button.primary", "Save"))),
+      value && h("small.muted", keeps(page.key)),
+      h("div.stack.close", { role: "alert" },
+        editor.isTooLarge && banner("warning", tooLarge(editor.form)),
+        editor.error && banner("critical", editor.error.text),
+        editor.conflict ? conflictForm(page, editor) : news && banner("warning", news))));
+}
+
+const gone = (page) => FATES[fate(page.key.data)] ?? "This key has expired or was deleted.";
+
+/** Only its button replaces the value that it shows. Each conflict has a new form, which has not got the focus. */
+function conflictForm(page, editor) {
+  const { value: theirs, text } = editor.conflict;
+  function onsubmit(event) {
+    event.preventDefault();
+    return save(page, editor, { tag: theirs?.tag, ...ttlOf(Object.fromEntries(new FormData(event.target))) });
+  }
+  const isForEver = () => !editor.wasToEnd && !page.wasToEnd && fate(page.key.data) !== "expired";
+  return h("form.stack.close", { key: editor.conflict, onsubmit, mounted: (node) => node.scrollIntoView({ block: "nearest" }) },
+    theirs
+      ? [banner("critical", text, " It is now:"), valueBox(theirs, theirs.form, "Their value")]
+      : [banner("critical", gone(page), " Nothing was written. To store the key again, say how long it lives."), ttlFields(isForEver())],
+    h("div.tools.end", button("Discard mine", () => leave(page), { disabled: editor.isSaving }), h("button.danger", "Save mine anyway")));
+}

@@ -1,0 +1,267 @@
+"""A key's page and its editor in Chromium, while programs write."""
+
+import re
+from functools import partial
+
+import pytest
+
+import kvorum
+from kvorum.testing import wait_for
+from tests.process.browser.tab import expect
+from tests.support.patience import PatientCluster
+
+PASTE = """(node, text) => { node.value = text; node.dispatchEvent(new Event("input")) }"""
+"""Playwright's `fill` takes minutes for thousands of lines."""
+VALUE_AND_CURRENT_ROW = """() => [".value-box", "tbody tr:has(.badge.info) .preview"]
+    .map((selector) => document.querySelector(selector)?.textContent)"""
+
+
+@pytest.fixture(scope="module")
+def cluster_class():
+    return partial(PatientCluster, size=1)
+
+
+@pytest.fixture
+def db(root, request):
+    """The test's own subspace."""
+    return root / request.node.name
+
+
+@pytest.fixture
+def open_key(ops, request):
+    """Opens the page of the key k in that subspace, with edits allowed."""
+
+    def open_key():
+        ops.browse(request.node.name, key="k")
+        ops.allow_edits()
+
+    return open_key
+
+
+def refused(tab, press):
+    """Press something that saves; wait until the editor has taken the answer, which must be a conflict."""
+    with tab.page.expect_response("**/api/save") as answer:
+        press()
+    assert answer.value.json()["error"]["code"] == "conflict"
+    expect(tab.field("Value")).to_be_editable()
+    expect(tab.button("Save")).to_be_enabled()
+
+
+def ttl_field(tab):
+    return tab.page.get_by_label("Time to live in seconds")
+
+
+def test_only_its_own_button_decides_a_conflict(ops, db, open_key):
+    """Ctrl+Enter, and Enter or a click on Save, bring the conflict again; so does that button after a third value."""
+    db.set("k", "first")
+    open_key()
+    ops.edit('"mine"')
+    db.set("k", "theirs")
+    shortcut, save = partial(ops.field("Value").press, "Control+Enter"), ops.button("Save")
+    for press in (shortcut, shortcut, partial(save.press, "Enter"), partial(save.press, "Enter"), save.click):
+        refused(ops, press)
+    assert db.get("k") == "theirs"
+
+    db.set("k", "third")
+    refused(ops, partial(ops.button("Save mine anyway").press, "Enter"))
+    expect(ops.page.get_by_role("group", name="Their value")).to_have_text('"third"')
+    expect(ops.button("Save mine anyway")).not_to_be_focused()
+    ops.button("Discard mine").click()
+    expect(ops.value).to_have_text('"third"')
+    assert db.get("k") == "third"
+
+
+def test_a_save_without_typing_is_a_write_or_a_conflict(ops, db, open_key):
+    """The write keeps the bytes. After a change or a delete, the value that the editor shows can be stored again."""
+    raw = db.with_codec("bytes")
+    raw.set("k", b"[1,  2]")
+    open_key()
+    ops.button("Edit").click()
+    ops.button("Save").click()
+    expect(ops.rows).to_have_count(2)
+    assert raw.get("k") == b"[1,  2]"
+
+    for meanwhile, text in ((partial(db.set, "k", 3), "has changed"), (partial(db.delete, "k"), "has deleted")):
+        ops.button("Edit").click()
+        meanwhile()
+        refused(ops, ops.button("Save").click)
+        ops.shows(f"Somebody {text} this key")
+        ops.button("Save mine anyway").click()
+        expect(ops.value).to_be_visible()
+        assert (db.get("k"), db.ttl("k")) == ([1, 2], float("inf"))
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("way", ["save", "put-back"])
+def test_an_expired_key_comes_back_only_with_a_ttl_that_was_asked_for(ops, db, open_key, nodes, way):
+    """Even if it got its TTL after the page was loaded."""
+    db.set("k", "old")
+    open_key()
+    if way == "save":
+        ops.edit('"mine"')
+    db.expire("k", 0.1)
+    if way == "save":
+        wait_for(lambda: db.get("k") is None, "expiry", nodes.nodes)
+        refused(ops, ops.button("Save").click)
+        ops.shows("This key has expired.")
+        ops.inspect("expired")
+    else:
+        expect(ops.row("expired")).to_be_visible()
+        ops.button("Put this back").click()
+    store = ops.button("Save mine anyway" if way == "save" else "Put back")
+    store.click()
+    expect(ttl_field(ops)).to_be_focused()
+    assert db.get("k") is None
+    ttl_field(ops).fill("9000")
+    store.click()
+    expect(ops.value).to_have_text('"mine"' if way == "save" else '"old"')
+    assert 8000 < db.ttl("k") < 9100
+
+
+def test_a_ttl_is_set_changed_and_removed(ops, db, open_key):
+    """Zero deletes nothing, and a value that a program writes meanwhile stays. The editor says what a save keeps."""
+    db.set("k", 0)
+    open_key()
+    for seconds, shown in ((90_000, "(1 d|24 h)"), (9000, "2 h")):
+        ops.button("Change TTL").click()
+        ttl_field(ops).fill("0")
+        ops.button("Change").click()
+        expect(ttl_field(ops)).to_be_focused()
+        db.increment("k")
+        ttl_field(ops).fill(str(seconds))
+        ops.button("Change").click()
+        ops.shows(re.compile(f"Time to live{shown}"))
+        assert 0.9 * seconds < db.ttl("k") < 1.01 * seconds
+    ops.button("Edit").click()
+    ops.shows("The key keeps its time to live: 2 h")
+    ops.button("Cancel").click()
+
+    ops.button("Change TTL").click()
+    ops.page.get_by_label("Keep the key for ever").check()
+    ops.inspect("ttl")
+    ops.button("Change").click()
+    ops.shows("Time to livenone")
+    assert (db.get("k"), db.ttl("k")) == (2, float("inf"))
+
+
+@pytest.mark.extended
+def test_a_ttl_replaces_only_a_lease_that_was_shown(ops, db, open_key):
+    """Nor does the page claim to have changed a key that is gone."""
+    db.set("k", 1)
+    open_key()
+
+    def change(meanwhile):
+        ops.button("Change TTL").click()
+        ttl_field(ops).fill("9000")
+        meanwhile()
+        ops.button("Change").click()
+
+    with db.lease(ttl=300) as lease:
+        change(partial(db.set, "k", 1, lease=lease))
+        expect(ops.dialog).to_contain_text("bound this key to a lease")
+        ops.page.keyboard.press("Escape")
+        change(lambda: expect(ops.dialog).to_contain_text("The key leaves its lease"))
+        ops.shows("Leasenone")
+    assert db.get("k") == 1
+    change(partial(db.delete, "k"))
+    expect(ops.dialog).to_contain_text("has expired or was deleted")
+
+
+@pytest.mark.extended
+def test_a_value_is_put_back_although_its_write_has_left_history(open_tab, tmp_path):
+    """The page stays open meanwhile. The node then restarts with a long history, so that the test need not hurry."""
+    settings = '[console]\nkeys = "anyone"\n[mvcc]\nretention_seconds = 1\n'
+    with PatientCluster(tmp_path, size=1, settings=settings) as nodes:
+        nodes.start()
+        node = nodes.leader()
+        with kvorum.connect(f"{nodes.url}?timeout=60") as db:
+            db.set("k", "old")
+            tab = open_tab(f"http://{node.http_endpoint}/console/")
+            tab.browse(key="k")
+            tab.allow_edits()
+            version = int(tab.rows.locator("span.mono").get_attribute("title").removeprefix("version "))
+            db.set("other", 1)
+            tab.button("Change TTL").click()  # the page loads the key again, and keeps its rows
+            ttl_field(tab).fill("9000")
+            tab.button("Change").click()
+            tab.shows("Time to live2 h")
+            wait_for(lambda: node.metrics()["kvorum_backend_compacted_revision"] > version, "end of history", [node])
+            node.stop()
+            nodes.config.write_text(
+                nodes.config.read_text().replace("retention_seconds = 1", "retention_seconds = 300")
+            )
+            node.start()
+            db.set("k", "new")
+            tab.row('"old"').get_by_role("button", name="Put this back").click()
+            tab.button("Put back").click()
+            tab.shows("The value was put back.")
+            assert db.get("k") == "old"
+        tab.page.close()
+    tab.errors = [error for error in tab.errors if not error.startswith("Failed to load resource: net::")]
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("form", ["JSON", "Hex"])
+def test_the_layout_of_the_editor_does_not_count_against_the_limit(ops, db, open_key, form):
+    """What is too large is told before a save: when the editor would open, and while the text grows."""
+    value = [{"a": [1, [2, 3]], "b": "c d"}] * (1500 if form == "JSON" else 1000)
+    db.set("k", value)
+    open_key()
+    ops.button(form).click()
+    ops.button("Edit").click()
+    draft = ops.field("Value").input_value()
+    assert len(draft) > 64 * 1024
+    ops.field("Value").evaluate(PASTE, draft * 2)
+    ops.shows("too large to edit")
+    ops.field("Value").evaluate(PASTE, draft.replace(*(("1", "7") if form == "JSON" else ("31", "37")), 1))
+    expect(ops.main).not_to_contain_text("too large to edit")
+    ops.button("Save").click()
+    ops.shows("Saved.")
+    assert db.get("k") == [{"a": [7, [2, 3]], "b": "c d"}, *value[1:]]
+
+    db.set("k", [""] * 15_000)  # 44 KiB, but a request escapes each quote
+    ops.shows("Size43.9 KiB")
+    ops.button("Edit").click()
+    ops.shows("too large to edit")
+    expect(ops.field("Value")).to_have_count(0)
+
+
+def test_the_value_of_a_counter_agrees_with_its_history(ops, db, open_key):
+    """At each of its steps, and after more changes than the page is told of."""
+    db.set("k", 0)
+    open_key()
+    for steps in (1, 1, 1, 1, 30):
+        number = [db.increment("k") for _ in range(steps)][-1]
+        expect(ops.rows.first.locator(".preview")).to_have_text(str(number))
+        assert ops.page.evaluate(VALUE_AND_CURRENT_ROW) == [str(number)] * 2
+    expect(ops.rows.locator(".preview")).to_have_text([str(number - age) for age in range(20)])
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize(
+    ("view", "edit"),
+    [("key", "Edit"), ("keys", "New key"), ("dead-letters", "Retry")],
+)
+def test_a_reader_is_offered_no_edits(visitor, root, view, edit):
+    """A writer is, in the same view."""
+    shop = root / "shop"
+    shop.set("price", 5)
+    if view == "dead-letters":
+        queue = kvorum.Queue(shop, "mail")
+        queue.put(1)
+        queue.fail(queue.take(60), "refused", retry=False)
+        queue.close()
+    links, text = {
+        "keys": (("Keys", "shop (subspace)"), "price"),
+        "key": (("Keys", "shop (subspace)", "price"), "current"),
+        "dead-letters": (("Queues", "1 dead"), "refused"),
+    }[view]
+    for user, offered in (("shop", 1), ("reader", 0)):
+        visitor.log_in(user)
+        visitor.follow(*links)
+        expect(visitor.row(text)).to_be_visible()
+        expect(visitor.page.get_by_role("switch")).to_have_count(offered)
+        if offered:
+            visitor.allow_edits()
+        expect(visitor.button(edit)).to_have_count(offered)
+        visitor.button("Log out").click()
