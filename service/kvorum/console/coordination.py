@@ -68,24 +68,30 @@ def _holder(value: bytes) -> str:
     return line
 
 
-async def locks(question: Question) -> dict[str, Any]:
-    """Locks, semaphores and elections, each with its line. The next page begins with another name."""
-    inspector, version = Inspector(question.client, LOCKS), await question.version()
+async def _page_of_places(question: Question, inspector: Inspector) -> tuple[list[bytes], bytes | None, int]:
+    """The keys of a page, where the next begins, and how many places are left out of a line that fills the page."""
+    version = await question.version()
     found: list[bytes] = []
-    has_more = False
     for begin, end in tree.within(await question.spans(question.home.span, LOCKS), question.hex("from")):
         part, has_more = await inspector.keys(begin, end, version, PLACES_MAX + 1 - len(found))
         found += part
-        if has_more := has_more or len(found) > PLACES_MAX:
+        if has_more or len(found) > PLACES_MAX:
             break
-    following, left_out = None, 0
-    if has_more:  # the last line may go on: leave it to the next page, or only count its rest if it fills this one
-        last = _place(found[-1])
-        line = found[-1] if last is None else found[-1][: len(last[0]) + 1]
-        before = [key for key in found if key < line]
-        found, following = (before, line) if before else (found, line + (b"\0" if last is None else b"\xff"))
-        if not before:
-            left_out, _ = await inspector.count(found[-1] + b"\0", following, version, keys.COUNTED_KEYS)
+    else:
+        return found, None, 0
+    if (last := _place(found[-1])) is None:
+        return found, found[-1] + b"\0", 0
+    line = found[-1][: len(last[0]) + 1]
+    if before := [key for key in found if key < line]:  # the last line may go on: leave it to the next page
+        return before, line, 0
+    left_out, _ = await inspector.count(found[-1] + b"\0", line + b"\xff", version, keys.COUNTED_KEYS)
+    return found, line + b"\xff", left_out
+
+
+async def locks(question: Question) -> dict[str, Any]:
+    """Locks, semaphores and elections, each with its line. The next page begins with another name."""
+    inspector = Inspector(question.client, LOCKS)
+    found, following, left_out = await _page_of_places(question, inspector)
     lines: dict[tuple[bytes, str], list[dict[str, Any]]] = {}
     for key, details in zip(found, await inspector.describe(found), strict=False):
         if (place := _place(key)) is not None and details.found:

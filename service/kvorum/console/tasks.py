@@ -83,7 +83,6 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
     fields |= {
-        "headline": headline(fields["error"] or ""),
         "run_s": info.run_s,
         "after": len(info.after),
         "held": info.state == "delayed" and "held" in info._record,  # noqa: SLF001 - of kvorum
@@ -94,6 +93,11 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
         stored = getattr(info, f"stored_{name}")
         fields[name] = None if legible is None else show(legible) | {"size": len(stored)}
     return fields
+
+
+def _listed(question: Question, info: JobInfo) -> dict[str, Any]:
+    fields = _job(question, info, values.preview)
+    return fields | {"headline": headline(fields["error"] or "")}
 
 
 @_in_transaction
@@ -149,7 +153,7 @@ async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, A
                 continue
             arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
             if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
-                rows.append(_job(question, each, values.preview))
+                rows.append(_listed(question, each))
         if after is None or len(rows) >= JOBS_MAX:
             break
     return {"rows": rows, "next": after, "stats": (await _stats(store, tr, [queue]))[0]}
