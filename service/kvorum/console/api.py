@@ -116,10 +116,7 @@ class Api:
                 question = Question(self._source, visitor, session, arguments)
                 if name in WRITES and self._source.has_login:
                     return await _audited(name, function, question, visitor)
-                answer = await function(question)
-                if name in EDITED:
-                    answer["writable"] = await question.writable(_edited(question, EDITED[name]))
-                return answer
+                return await function(question) | await _writable(name, question)
             finally:
                 self._running.release()
         except KvorumError as problem:
@@ -145,6 +142,10 @@ def _edited(question: Question, argument: str) -> Span:
     if argument == "key":
         return question.key(), question.key() + b"\0"
     return question.folder(question.text(argument)).span
+
+
+async def _writable(name: str, question: Question) -> dict[str, str]:
+    return {"writable": await question.writable(_edited(question, EDITED[name]))} if name in EDITED else {}
 
 
 async def _audited(name: str, function: Answer, question: Question, visitor: Visitor) -> dict[str, Any]:
