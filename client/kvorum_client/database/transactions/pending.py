@@ -6,6 +6,7 @@ import contextlib
 import functools
 import inspect
 from collections.abc import Coroutine
+from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
 from kvorum_client._base.awaited import awaited
@@ -102,6 +103,10 @@ class Step(Pending[T]):
     def __getattr__(self, name: str) -> Any:
         return getattr(self._work, name)  # libraries ask a task's coroutine for its name and its frame
 
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return CoroutineType  # libraries, such as anyio, test a call with `inspect.iscoroutine`
+
 
 async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
     with contextlib.closing(work), transaction.turn() as turn:
@@ -120,7 +125,7 @@ def noted_step(tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:
 
 def joined_step(own: Any, work: Coroutine[Any, Any, T]) -> Step[T]:
     """The same for the call of a joined function, which has got the `AsyncTransaction` ``own`` for itself."""
-    if inspect.iscoroutine(work):  # else it is a call of kvorum that a plain ``def`` has returned
+    if type(work) is CoroutineType:  # else it is a call of kvorum that a plain ``def`` has returned
         _note(own, work, "a joined function was not awaited: write `await {}(...)`".format)
     return Step(own.client, work, owns_view=True)
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import inspect
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -516,6 +517,21 @@ async def test_nothing_is_committed_without_a_joined_function_that_was_not_await
         await db.run(body)
     await asyncio.gather(*left, return_exceptions=True)
     assert await everything(db) == {"ana": 100}
+
+
+async def test_steps_pass_for_coroutines_in_other_libraries(db):
+    """The task groups of anyio 4.9 refuse any other object. A plain ``def`` may hand a step on."""
+    queue = kvorum.AsyncQueue(db, "orders")
+    put = kvorum.transactional(lambda tr: queue.put("tea", tr=tr))
+
+    async def body(tr):
+        for call in (move(tr, "bo"), queue.put("milk", tr=tr), put(tr)):
+            assert inspect.iscoroutine(call)
+            await asyncio.create_task(call)
+
+    await db.set("ana", 100)
+    await db.run(body)
+    assert (await db.get("bo"), (await queue.stats()).waiting) == (10, 2)
 
 
 # --- groups of errors ---
