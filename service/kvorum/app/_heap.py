@@ -29,11 +29,20 @@ TRIM_S: Final = 10.0
 PIECE_BYTES: Final = tuple(4 * MEBIBYTE >> shift for shift in (0, 2, 4, 6, 8))
 """The sizes of the buffers that fill the holes during a trim, from 4 MiB down to 16 KiB, a block of the store."""
 
+AT_ONCE_BYTES: Final = 128 * MEBIBYTE
+"""If more has been freed since the last trim, the pages are given back in steps."""
+
 STEP_BYTES: Final = 16 * MEBIBYTE
 """The system needs about 3 ms to take so many bytes back."""
 
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
+
+
+class _Usage(ctypes.Structure):
+    """What `mallinfo2` returns."""
+
+    _fields_ = (("_", ctypes.c_size_t * 8), ("fordblks", ctypes.c_size_t), ("keepcost", ctypes.c_size_t))
 
 
 class Heap:
@@ -42,13 +51,18 @@ class Heap:
     def __init__(self) -> None:
         self._library = library = ctypes.PyDLL(None)  # it keeps the GIL, for which each call would else wait again
         self._is_glibc = hasattr(library, "malloc_trim")
-        if self._is_glibc:
-            library.mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
-            library.mallopt(_M_TRIM_THRESHOLD, FREE_TOP_BYTES)
-            library.malloc.restype = library.sbrk.restype = ctypes.c_size_t
-            library.malloc.argtypes = library.free.argtypes = library.sbrk.argtypes = [ctypes.c_size_t]
-            library.madvise.argtypes = [ctypes.c_size_t, ctypes.c_size_t, ctypes.c_int]
-            self._first_end: int = library.sbrk(0)
+        if not self._is_glibc:
+            return
+        library.mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
+        library.mallopt(_M_TRIM_THRESHOLD, FREE_TOP_BYTES)
+        library.malloc.restype = library.sbrk.restype = ctypes.c_size_t
+        library.malloc.argtypes = library.free.argtypes = library.sbrk.argtypes = [ctypes.c_size_t]
+        library.madvise.argtypes = [ctypes.c_size_t, ctypes.c_size_t, ctypes.c_int]
+        self._usage = getattr(library, "mallinfo2", None)  # since glibc 2.33
+        if self._usage is not None:
+            self._usage.restype = _Usage
+        self._first_end: int = library.sbrk(0)
+        self._pin, self._pinned_end, self._free_bytes = 0, self._first_end, 0
 
     async def keep_trimmed(self) -> None:
         """Trim for as long as the process runs. Requests of many sizes would else leave holes for good."""
@@ -57,41 +71,48 @@ class Heap:
             await self.trim()
 
     async def trim(self) -> None:
-        """
-        Give the pages of all holes back, in short steps.
-
-        `malloc_trim` takes them all at once, and locks the heap meanwhile, so a thread would not spare the loop. So the
-        large holes are first filled with buffers, whose pages are given back a few at a time.
-        """
-        step_bytes = 0
-        for size in self._release_pieces():
-            step_bytes += size
-            if step_bytes >= STEP_BYTES:
-                step_bytes = 0
-                await asyncio.sleep(0)
+        """Give the pages of all holes back."""
+        self._pin_top()
+        before, self._free_bytes = self._free_bytes, 0 if self._usage is None else self._usage().fordblks
+        if self._free_bytes - before > AT_ONCE_BYTES:
+            step_bytes = 0
+            for size in self._release_pieces():
+                step_bytes += size
+                if step_bytes >= STEP_BYTES:
+                    step_bytes = 0
+                    await asyncio.sleep(0)
         self._library.malloc_trim(0)
 
+    def _pin_top(self) -> None:
+        """Keep an unused buffer near the top. A `free` that joins a large hole to the top gives it back at once."""
+        library, size = self._library, PIECE_BYTES[0]
+        if library.sbrk(0) - self._pinned_end > 2 * FREE_TOP_BYTES:
+            unneeded = [self._pin, *self._fill_holes(size)]
+            self._pin, self._pinned_end = library.malloc(size), library.sbrk(0)
+            for address in unneeded:
+                library.free(address)
+
     def _release_pieces(self) -> Iterator[int]:
-        """Yields the size of each buffer twice: when its pages are given back, and when it is freed."""
+        """Fill the holes with buffers, give their pages back, and free them. Yields a buffer's size after each call."""
         library, pieces = self._library, list[tuple[int, int]]()
-        for address, size in self._fill_holes():
-            pieces.append((address, size))
-            skipped = -address % mmap.PAGESIZE  # Safety: the pages at both ends are shared with the neighbours
-            whole_bytes = max(0, size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE  # a page may have 64 KiB
-            library.madvise(address + skipped, whole_bytes, mmap.MADV_DONTNEED)
-            yield size
+        for size in PIECE_BYTES:
+            for address in self._fill_holes(size):
+                pieces.append((address, size))
+                skipped = -address % mmap.PAGESIZE  # Safety: the pages at both ends are shared with the neighbours
+                whole_bytes = max(0, size - skipped) // mmap.PAGESIZE * mmap.PAGESIZE  # a page may have 64 KiB
+                library.madvise(address + skipped, whole_bytes, mmap.MADV_DONTNEED)
+                yield size
         for address, size in pieces:
             library.free(address)
             yield size
 
-    def _fill_holes(self) -> Iterator[tuple[int, int]]:
-        """Allocate buffers of each size until the heap has to grow; yields their addresses and sizes."""
+    def _fill_holes(self, size: int) -> Iterator[int]:
+        """Allocate buffers until the heap has to grow; yields their addresses."""
         library = self._library
-        for size in PIECE_BYTES:
-            # The limit is for a preloaded allocator, which never moves the end of this heap.
-            for _ in range((library.sbrk(0) - self._first_end) // size):
-                end, address = library.sbrk(0), library.malloc(size)
-                if not address or library.sbrk(0) != end:
-                    library.free(address)
-                    break
-                yield address, size
+        # The limit is for a preloaded allocator, which never moves the end of this heap.
+        for _ in range((library.sbrk(0) - self._first_end) // size):
+            end, address = library.sbrk(0), library.malloc(size)
+            if not address or library.sbrk(0) != end:
+                library.free(address)
+                return
+            yield address

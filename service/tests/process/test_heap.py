@@ -51,9 +51,11 @@ async def watch():
 
 _heap.TRIM_S, heap, before = 0, _heap.Heap(), resident()
 size, every = map(int, sys.argv[1:])
-blocks = [b"x" * size for _ in range(128 * 2**20 // size)]
-blocks = blocks[::-every]
-print(json.dumps([asyncio.run(watch()), all(block == b"x" * size for block in blocks)]))
+blocks = [b"x" * size for _ in range(160 * 2**20 // size)]
+asyncio.run(heap.trim())
+full = resident()
+blocks = blocks[::every]
+print(json.dumps([max(full - resident(), asyncio.run(watch())), all(block == b"x" * size for block in blocks)]))
 """
 
 only_glibc = pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="only glibc has these settings")
@@ -72,7 +74,7 @@ def test_large_buffers_are_reused_and_holes_are_given_back():
 @pytest.mark.slow
 @pytest.mark.parametrize(("size", "every"), [(64 * 1024, 10_000), (16 * 1024, 20)])
 def test_emptied_cache_is_given_back_in_short_steps(size, every):
-    """Of 128 MiB, a few blocks live on between the holes. They keep their bytes."""
+    """Of 160 MiB, only the lowest block lives on, or some between the holes. They keep their bytes."""
     command = [sys.executable, "-c", STEPS, str(size), str(every)]
     step_bytes, is_intact = json.loads(subprocess.run(command, capture_output=True, check=True, timeout=60).stdout)
     assert step_bytes < 2 * _heap.STEP_BYTES
