@@ -1,12 +1,13 @@
 """A key's page and its editor in Chromium, while programs write."""
 
 import re
+import sys
 from functools import partial
 
 import pytest
 
 import kvorum
-from kvorum.testing import wait_for
+from kvorum.testing import Process, wait_for
 from tests.process.browser.tab import expect
 from tests.support.patience import PatientCluster
 
@@ -45,6 +46,10 @@ def refused(tab, press):
     assert answer.value.json()["error"]["code"] == "conflict"
     expect(tab.field("Value")).to_be_editable()
     expect(tab.button("Save")).to_be_enabled()
+
+
+def address_of(console):
+    return re.search(r"(http://\S+) until", console.text)
 
 
 def ttl_field(tab):
@@ -265,3 +270,21 @@ def test_a_reader_is_offered_no_edits(visitor, root, view, edit):
             visitor.allow_edits()
         expect(visitor.button(edit)).to_have_count(offered)
         visitor.button("Log out").click()
+
+
+@pytest.mark.extended
+def test_kvorum_console_offers_no_edits_with_the_url_of_a_reader(open_tab, nodes, root, tmp_path):
+    """With that of a writer, it does."""
+    (root / "shop").set("price", 5)
+    for user, offered in (("shop", 1), ("reader", 0)):
+        url = f"{nodes.url}/shop?token_file={nodes.directory}/{user}"
+        console = Process([sys.executable, "-m", "kvorum"], ["console", url, "--port", "0"], tmp_path / f"{user}.out")
+        console.start()
+        try:
+            tab = open_tab(wait_for(partial(address_of, console), "address", [console])[1])
+            tab.browse(key="price")
+            expect(tab.value).to_have_text("5")
+            expect(tab.page.get_by_role("switch")).to_have_count(offered)
+            tab.page.close()
+        finally:
+            console.stop(60)
