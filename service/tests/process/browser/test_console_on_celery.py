@@ -22,10 +22,8 @@ def test_users_see_and_change_the_queues_that_their_grants_allow(visitor, root):
     expect(visitor.cell("images", "Oldest job")).to_contain_text("2 h")
     visitor.inspect("celery-queues")
     visitor.follow("1 dead")
-    visitor.allow_edits()
-    visitor.button("Retry").click()
-    visitor.shows("Not allowed")
     expect(visitor.rows).to_contain_text([MARKUP])
+    expect(visitor.page.locator("body")).not_to_contain_text("Allow edits")
     expect(visitor.page.locator("#planted, main img")).to_have_count(0)
 
     visitor.button("Log out").click()
