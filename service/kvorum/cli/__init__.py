@@ -24,7 +24,7 @@ def main() -> None:
             app(prog_name="kvorum")
         finally:
             sys.stdout.flush()
-    except ModuleNotFoundError as problem:
+    except ImportError as problem:
         _go_on_without(problem)
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
@@ -57,9 +57,11 @@ def _prepare_output() -> None:
     warnings.formatwarning = lambda message, *_, **__: f"kvorum: {message}\n"
 
 
-def _go_on_without(problem: ModuleNotFoundError) -> NoReturn:
+def _go_on_without(problem: ImportError) -> NoReturn:
     """Run a worker, which needs no extra, or say which extra is missing."""
-    if problem.name is None or problem.name.partition(".")[0].startswith("kvorum"):
+    if problem.name is None and isinstance(problem.__cause__, ModuleNotFoundError):  # the client names the extra
+        _end(str(problem))
+    if not isinstance(problem, ModuleNotFoundError) or problem.name is None or problem.name.startswith("kvorum"):
         raise problem
     if problem.name == "typer" and sys.argv[1:2] == ["worker"]:
         from kvorum_client.tasks import worker

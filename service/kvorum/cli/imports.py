@@ -68,6 +68,7 @@ def import_keys(
     Write the keys of an export into a subspace. An interrupted import can be repeated.
 
     The import checks the whole file before it writes, also against the target's limits. An error names the bad line.
+    Standard input and pipes are written as they are read, and can't have --replace.
 
     The import refuses a target above the subspace that was exported, and values that the URL's codec cannot read. With
     --replace, it also refuses a file without keys, and data that would exceed the target's quota.

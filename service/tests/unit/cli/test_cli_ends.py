@@ -120,3 +120,14 @@ def test_installed_without_the_server_extra_names_it():
     assert found.returncode == 1
     advice = "in kvorum's source, run pip install '.[server]'"
     assert found.stderr == f"kvorum: typer is not installed; the command needs it: {advice}\n"
+
+
+@pytest.mark.slow
+def test_directory_without_the_server_extra_names_it(tmp_path):
+    """The extra `cli` has the command, but no store."""
+    code = "import sys; sys.modules['rocksdict'] = sys.modules['structlog'] = None; from kvorum.cli import main; main()"
+    command = [sys.executable, "-c", code, "set", "k", "1", "--url", f"file:{tmp_path}/data"]
+    found = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    [line] = found.stderr.splitlines()
+    assert (found.returncode, line.endswith("pip install '.[server]'")) == (1, True)
