@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import json
+import re
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -24,6 +25,8 @@ FORMAT: Final = 1
 INDEXES_MAX: Final = 64
 
 _DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
+_AFTER_NAME: Final = re.compile(rb"\x02(?:definition|record|walk|index|unique)\0")
+_ENCODED_DEFINITION: Final = re.compile(rb'\{"format": \d+, "key": ".*", "indexes": \[')
 
 
 class Spec(NamedTuple):
@@ -74,6 +77,16 @@ def _decode(name: str, stored: bytes) -> Definition:
         raise InvalidRequestError(msg)
     specs = [Spec(tuple(each["fields"]), each["unique"], each["defaults"], each["filled"]) for each in found["indexes"]]
     return Definition(found["key"], {spec.name: spec for spec in specs})
+
+
+def possible_definitions(key: bytes) -> list[bytes]:
+    """Where the definition would be if a key belonged to a table. Most keys have no such place."""
+    return [key[: found.start()] + _DEFINITION for found in _AFTER_NAME.finditer(key)]
+
+
+def is_definition(stored: bytes | None) -> bool:
+    """Whether `Definition.encode` has written a value."""
+    return stored is not None and _ENCODED_DEFINITION.match(stored) is not None
 
 
 def pointer(key: bytes) -> bytes:

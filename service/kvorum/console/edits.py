@@ -18,8 +18,14 @@ NAME_CHARACTERS_MAX: Final = 1000
 GONE: Final = "This key has expired or was deleted meanwhile. Nothing was written."
 
 
+async def _outside_tables(question: Question, key: bytes) -> None:
+    if await question.is_in_table(key):
+        invalid("This belongs to a table, whose indexes would not follow. Change it through the table, in a program.")
+
+
 async def _unchanged(question: Question, tr: Transaction) -> bytes | None:
     """The key's value, which must be the one that the page has shown."""
+    await _outside_tables(question, question.key())
     present = await tr.get(question.key(), family=question.family)
     if values.tag_of(present) == question.get("tag", str):
         return present
@@ -73,6 +79,7 @@ async def delete(question: Question) -> dict[str, Any]:
 
 async def expire(question: Question) -> dict[str, Any]:
     """Set or remove a key's TTL, whatever its value is. The key leaves its lease, so the page must have shown that."""
+    await _outside_tables(question, question.key())
     (found,) = await question.inspector.describe([question.key()])
     if found.lease_id and found.lease_id != question.get("lease", int):
         raise RefusedError("conflict", "Somebody has bound this key to a lease meanwhile. Nothing was written.")
@@ -91,6 +98,7 @@ async def create(question: Question) -> dict[str, Any]:
         key = folder.prefix + (name.encode() if is_raw else Subspace().pack(read_key(name)))
     except Exception as problem:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         invalid(f"This is no key: {problem}")
+    await _outside_tables(question, key)
     value = values.stored(question.text("form"), question.text("text"), question.cbor)
     if not await question.client.set_if_absent(key, value, family=question.family, ttl_s=_ttl_s(question)):
         invalid("There is such a key already.")
@@ -102,6 +110,7 @@ async def clear(question: Question) -> dict[str, Any]:
     folder = question.folder()
     if folder == question.home:
         invalid("The console does not delete all keys at once.")
+    await _outside_tables(question, folder.prefix)
     async with question.client.transaction() as tr:
         tr.clear_range(*folder.span, family=question.family)
     return {}
