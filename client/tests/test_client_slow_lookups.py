@@ -71,6 +71,12 @@ def test_lookup_that_has_lost_a_packet_holds_up_no_other(dials):
     assert dials((0, 5, "a"), (0.25, 0.01, "b"), (6, 0.01, "c")) == ["b", "b", "c"]
 
 
+def test_lookups_that_hang_do_not_pile_up(dials):
+    """Each has a thread. The next dial begins no lookup, and a later one does once they have ended."""
+    hanging = [(0, 50, None)] * names.LOOKUPS_MAX
+    assert dials(*hanging, (10, 0.01, "a"), (60, 0.01, "a"))[-2:] == [TimeoutError, "a"]
+
+
 def test_slow_failure_is_told_and_ends_the_use_of_an_answer(dials):
     """The name is gone."""
     found = dials((0, 5, "a"), (6, 5, None), (12, 5, None), (16, 5, None), (22, 0.01, "b"))

@@ -11,11 +11,15 @@ import asyncio
 import math
 import socket
 from functools import partial
+from typing import Final
 
 from kvorum_client._base.beside_gevent import is_patched
 from kvorum_client._base.times import SLOW_ANSWER_KEPT_S, SLOW_LOOKUP_S
 from kvorum_client.errors import ClientClosedError
 from kvorum_idl.threads import in_own_thread
+
+LOOKUPS_MAX: Final = 32
+"""Of one name at a time, since each has a thread. Further dials wait for one of these."""
 
 
 async def look_up(host: str, port: int) -> list[str]:
@@ -44,9 +48,10 @@ class Name:
     async def addresses(self) -> list[str]:
         """The kept answer of a slow lookup, or else the outcome of the next lookup that ends."""
         now = asyncio.get_running_loop().time()
-        lookup = asyncio.create_task(look_up(self._host, self._port), name=f"kvorum client looks up {self._host}")
-        lookup.add_done_callback(partial(self._ended, now))
-        self._lookups.add(lookup)
+        if len(self._lookups) < LOOKUPS_MAX:
+            lookup = asyncio.create_task(look_up(self._host, self._port), name=f"kvorum client looks up {self._host}")
+            lookup.add_done_callback(partial(self._ended, now))
+            self._lookups.add(lookup)
         if now >= self._kept_until:
             self._has_news.clear()
             await self._has_news.wait()
