@@ -3,7 +3,7 @@
 
 import { h } from "./dom.js";
 import { banner, button, card } from "./parts.js";
-import { ask, fits, notify, state } from "./state.js";
+import { fits, notify, state, write } from "./state.js";
 import { fate, keeps, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, bare, draftOf, obstacle, toStore, tooLarge, valueBox } from "./value.js";
 
@@ -32,7 +32,7 @@ async function save(page, editor, fields) {
   state.draw();
   const { form, text } = editor;
   try {
-    await ask("save", { ...page.which, form, text: toStore(form, text), ...fields }).finally(page.key.load);
+    await write("save", { ...page.which, form, text: toStore(form, text), ...fields }).finally(page.key.load);
     leave(page);
     notify("Saved.");
   } catch (error) {

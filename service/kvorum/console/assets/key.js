@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { editorCard, openEditor } from "./editor.js";
 import { EVENT_TONES, breadcrumbs } from "./keys.js";
 import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, loaded, names, preview, table } from "./parts.js";
-import { ask, follow, notify, resource, state } from "./state.js";
+import { ask, follow, notify, resource, state, write } from "./state.js";
 import { fate, keeps, timeLeft, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, valueBox } from "./value.js";
 
@@ -102,7 +102,7 @@ function historyCard(page, { value, history }) {
 function change(page, name, fields, done) {
   const { value, lease } = page.key.data;
   return async (typed) => {
-    await ask(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag, lease }).finally(page.key.load);
+    await write(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag, lease }).finally(page.key.load);
     return done;
   };
 }

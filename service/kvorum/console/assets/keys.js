@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import {
   action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table, visit,
 } from "./parts.js";
-import { ask, follow, loadUntil, notify, resource, state } from "./state.js";
+import { ask, follow, loadUntil, notify, resource, state, write } from "./state.js";
 import { FORMS, toStore } from "./value.js";
 
 const CHANGES_SHOWN = 30;
@@ -143,7 +143,7 @@ function create({ folder, family }, { home, path, cbor }) {
       : 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
   return confirm("New key", "Create", content, async (typed) => {
-    const { key } = await ask("create", { ...typed, text: toStore(typed.form, typed.text), raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
+    const { key } = await write("create", { ...typed, text: toStore(typed.form, typed.text), raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
     location.hash = link("key", { key, family });
     return "The key was created.";
   });
@@ -160,7 +160,7 @@ async function clear({ folder, family }, path) {
     field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
   ];
   return confirm("Delete this subspace?", `Delete ${many}`, content, async () => {
-    await ask("clear", { folder, family });
+    await write("clear", { folder, family });
     location.hash = link("keys", { folder: path.at(-2)?.folder, family });
     return "The subspace was deleted.";
   });

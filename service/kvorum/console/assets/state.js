@@ -47,6 +47,11 @@ export async function ask(name, fields = {}, token = state.token) {
   return answer;
 }
 
+const UNKNOWN = { code: "unknown", text: `${location.host} did not say whether this was done. Look before you try again.` };
+
+/** Ask for a change. If no answer comes, it may have been made all the same. */
+export const write = (name, fields) => ask(name, fields).catch((error) => Promise.reject(error === NO_SERVER ? UNKNOWN : error));
+
 /** Something that is asked for again and again: its latest `data` outlasts an `error`, and is stale then. */
 export function resource(load) {
   let [turn, answered] = [0, 0];

@@ -88,3 +88,18 @@ def test_no_button_acts_twice(ops, root):
     ops.shows("The schedule was removed")
     changes = [name for url in ops.requests if (name := url.rpartition("/")[2]).endswith("-schedule")]
     assert (changes, app.queue().stats().waiting) == (["run-schedule", "pause-schedule", "forget-schedule"], 1)
+
+
+@pytest.mark.extended
+def test_a_change_whose_answer_is_lost_may_have_been_made(ops, root):
+    """Here a proxy gives up. The page must not read like a refusal, or its user would enqueue a second job."""
+    app = kvorum.Tasks(root / "lost")
+    app.set_schedule("daily", app.task(name="report")(lambda: None), every=100 * 86_400)
+    ops.page.goto(f"{ops.address}#/schedules?app=t{app.store.space.prefix.hex()}")
+    ops.allow_edits()
+    ops.page.route("**/api/run-schedule", lambda route: route.fulfill(response=route.fetch(), body="Gateway Timeout"))
+
+    ops.button("Run now").click()
+
+    ops.shows("did not say whether this was done")
+    assert app.queue().stats().waiting == 1
