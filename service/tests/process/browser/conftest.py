@@ -74,12 +74,16 @@ def nodes(browser, cluster_class, tmp_path_factory):
     for name, content in (TOKENS | {"access.toml": ACCESS}).items():
         (folder / name).write_text(content)
 
-    def is_closed(node):
-        with kvorum.connect(url_of(nodes).replace(",".join(nodes.endpoints), node.endpoint)) as stranger:
+    def refuses(node, login=""):
+        with kvorum.connect(url_of(nodes).replace(",".join(nodes.endpoints), node.endpoint) + login) as db:
             try:
-                stranger.get("key")
+                db.get("key")
             except kvorum.PermissionDeniedError:
                 return True
+
+    def is_closed(node):
+        """A cluster forms closed, and gets its users a moment later."""
+        return refuses(node) and not refuses(node, f"&token_file={folder}/ops")
 
     settings = f'[access]\nfile = "{folder}/access.toml"\n[quota]\nsoft_limit_bytes = {2**33}\n'
     with cluster_class(folder, settings=settings) as nodes:
