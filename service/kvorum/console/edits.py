@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.console import history, values
+from kvorum.console import history, keys, values
 from kvorum.console.question import invalid
 from kvorum.console.source import RefusedError
 from kvorum_client._api.notation import read_key
 from kvorum_client.subspace import Subspace
+from kvorum_idl.values import is_counter
 
 if TYPE_CHECKING:
     from kvorum.console.question import Question
@@ -35,8 +36,8 @@ async def _unchanged(question: Question, tr: Transaction) -> bytes | None:
     raise RefusedError("conflict", msg, value=values.shown(present, question.cbor))
 
 
-def _ttl_s(question: Question) -> int | None:
-    return question.get("ttl_s", int) or None
+def _ttl_s(question: Question) -> float | None:
+    return question.get("ttl_s", float) or None
 
 
 async def _replace(question: Question, value: bytes | None) -> dict[str, Any]:
@@ -78,13 +79,22 @@ async def delete(question: Question) -> dict[str, Any]:
 
 
 async def expire(question: Question) -> dict[str, Any]:
-    """Set or remove a key's TTL, whatever its value is. The key leaves its lease, so the page must have shown that."""
+    """Set or remove a key's TTL. The page must have shown its end and its value, but a counter may have counted on."""
     await _outside_tables(question, question.key())
-    (found,) = await question.inspector.describe([question.key()])
-    if found.lease_id and found.lease_id != question.get("lease", int):
-        raise RefusedError("conflict", "Somebody has bound this key to a lease meanwhile. Nothing was written.")
-    if not await question.client.expire(question.key(), _ttl_s(question), family=question.family):
-        raise RefusedError("conflict", GONE)
+
+    async def write(tr: Transaction) -> None:
+        found, end = await keys.with_end(question)
+        if not (found.found and is_counter(found.value) and question.get("counter", bool)):
+            await _unchanged(question, tr)
+        if not found.found:
+            raise RefusedError("conflict", GONE)
+        first, last = question.get("ends_from", int), question.get("ends_until", int)
+        if (found.lease_id or 0) != question.get("lease", int) or end["ends_until"] < first or last < end["ends_from"]:
+            msg = "Somebody has changed this key's time to live or its lease meanwhile. Nothing was written."
+            raise RefusedError("conflict", msg)
+        tr.expire(question.key(), _ttl_s(question), family=question.family)
+
+    await question.client.run(write, attempts=5)
     return {}
 
 

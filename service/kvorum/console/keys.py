@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import time
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.console import tree, values
+from kvorum_idl.values import is_counter
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -14,11 +16,23 @@ if TYPE_CHECKING:
 PAGE_ROWS: Final = 50
 STEP_KEYS: Final = 500
 COUNTED_KEYS: Final = 1_000_000
+CLOCK_SKEW_MS: Final = 250
+"""Each node counts the time left by its own clock."""
 
 
 def lifetime(found: Any) -> dict[str, Any]:
     """What a struct ``Found`` says of the end of its key."""
     return {"ttl_s": None if found.ttl_ms is None else found.ttl_ms / 1000, "lease": found.lease_id}
+
+
+async def with_end(question: Question) -> tuple[Any, dict[str, int]]:
+    """The struct ``Found`` of the key that is meant, and two times in ms between which its TTL ends; 0 without one."""
+    before = time.time()
+    (found,) = await question.inspector.describe([question.key()])
+    if found.lease_id or found.ttl_ms is None:
+        return found, {"ends_from": 0, "ends_until": 0}
+    first, last = (int(1000 * now) + found.ttl_ms for now in (before, time.time()))
+    return found, {"ends_from": first - CLOCK_SKEW_MS, "ends_until": last + CLOCK_SKEW_MS}
 
 
 async def rows(question: Question, paths: Sequence[list[dict[str, Any]]]) -> list[dict[str, Any]]:
@@ -54,13 +68,14 @@ async def key(question: Question) -> dict[str, Any]:
     """One key with its value, or None. The value is that of the version, at which the page ends the key's history."""
     wanted, version = question.key(), await question.version()
     value = await question.inspector.value(wanted, version)
-    (found,) = await question.inspector.describe([wanted])
+    found, end = await with_end(question)
     return {
         "version": version,
         "home": _home(question),
         "path": tree.path(wanted, question.home),
         "value": None if value is None else values.shown(value, question.cbor),
         **lifetime(found),
+        "seen": {"lease": found.lease_id, "counter": value is not None and is_counter(value), **end},
     }
 
 

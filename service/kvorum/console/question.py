@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 from kvorum.console._sessions import HIDDEN, Discreet
 from kvorum.console.source import RefusedError
@@ -35,9 +35,10 @@ class Question:
         found = self._arguments.get(name)
         if found is None:
             return kind()
-        if type(found) is not kind or (isinstance(found, int) and not 0 <= found < 1 << 63):
+        kinds = (int, float) if kind is float else (kind,)
+        if type(found) not in kinds or (isinstance(found, int | float) and not 0 <= found < 1 << 63):
             invalid(f"The argument {name} is not valid.")
-        return found
+        return cast("T", found)
 
     def text(self, name: str) -> str:
         """A string that can be written as UTF-8."""

@@ -2,7 +2,7 @@
 // Save and Ctrl+Enter always name the value with which the edit began, so they never replace another one.
 
 import { h } from "./dom.js";
-import { banner, button, card } from "./parts.js";
+import { MAYBE_OWN, banner, button, card, consent, submitOnCtrlEnter } from "./parts.js";
 import { fits, notify, state, write } from "./state.js";
 import { fate, keeps, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, bare, draftOf, obstacle, toStore, tooLarge, valueBox } from "./value.js";
@@ -37,6 +37,7 @@ async function save(page, editor, fields) {
     notify("Saved.");
   } catch (error) {
     editor[error.code === "conflict" ? "conflict" : "error"] = error;
+    editor.isUnsure ||= error.code === "unknown";
   }
   editor.isSaving = false;
   state.draw();
@@ -53,27 +54,30 @@ export function editorCard(page) {
     editor.isTooLarge = !canSend(page, editor);
     state.draw();
   }
-  const onkeydown = (event) => void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form.requestSubmit());
   const mounted = (node) => ((node.value = editor.text), node.focus());
   const { value } = page.key.data;
-  const news = value ? value.tag !== editor.tag && "Somebody has changed this key since you began." : gone(page);
+  const [tag, since] = editor.conflict ? [editor.conflict.value?.tag, "again since you pressed Save"] : [editor.tag, "since you began"];
+  const news = !page.key.error && value?.tag !== tag && (value ? changed(editor, since) : gone(page));
   return card(`Edit as ${FORMS[editor.form]}`, null,
     h("div.stack.padded", { key: editor },
       h("form.stack", { onsubmit },
-        h("textarea.mono", { rows: 14, spellcheck: "false", "aria-label": "Value", readonly: editor.isSaving, oninput, onkeydown, mounted }),
-        h("div.tools.end", button("Cancel", () => leave(page), { disabled: editor.isSaving }), h("button.primary", "Save"))),
+        h("textarea.mono", { rows: 14, spellcheck: "false", "aria-label": "Value", readonly: editor.isSaving, oninput, onkeydown: submitOnCtrlEnter, mounted }),
+        h("div.tools.end",
+          button(editor.conflict ? "Discard mine" : "Cancel", () => leave(page), { disabled: editor.isSaving }), h("button.primary", "Save"))),
       value && h("small.muted", keeps(page.key)),
       h("div.stack.close", { role: "alert" },
         editor.isTooLarge && banner("warning", tooLarge(editor.form)),
         editor.error && banner("critical", editor.error.text),
-        editor.conflict ? conflictForm(page, editor) : news && banner("warning", news))));
+        editor.conflict && conflictForm(page, editor),
+        news && banner("warning", news))));
 }
 
+const changed = (editor, when) => (editor.isUnsure ? `This key has changed ${when}.${MAYBE_OWN}` : `Somebody has changed this key ${when}.`);
 const gone = (page) => FATES[fate(page.key.data)] ?? "This key has expired or was deleted.";
 
-/** Only its button replaces the value that it shows. Each conflict has a new form, which has not got the focus. */
+/** Only its box and its button together replace the value that it shows. Each conflict has a new form, with an empty box. */
 function conflictForm(page, editor) {
-  const { value: theirs, text } = editor.conflict;
+  const theirs = editor.conflict.value;
   function onsubmit(event) {
     event.preventDefault();
     return save(page, editor, { tag: theirs?.tag, ...ttlOf(Object.fromEntries(new FormData(event.target))) });
@@ -81,7 +85,8 @@ function conflictForm(page, editor) {
   const isForEver = () => !editor.wasToEnd && !page.wasToEnd && fate(page.key.data) !== "expired";
   return h("form.stack.close", { key: editor.conflict, onsubmit, mounted: (node) => node.scrollIntoView({ block: "nearest" }) },
     theirs
-      ? [banner("critical", text, " It is now:"), valueBox(theirs, theirs.form, "Their value")]
-      : [banner("critical", gone(page), " Nothing was written. To store the key again, say how long it lives."), ttlFields(isForEver())],
-    h("div.tools.end", button("Discard mine", () => leave(page), { disabled: editor.isSaving }), h("button.danger", "Save mine anyway")));
+      ? [banner("critical", changed(editor, "meanwhile"), " Nothing was written. When you pressed Save, the key held:"), valueBox(theirs, theirs.form, "Their value")]
+      : [banner("critical", page.key.data.value ? "This key was gone when you pressed Save." : gone(page), " Nothing was written. To store the key again, say how long it lives."), ttlFields(isForEver())],
+    consent(theirs ? "Replace this value with mine" : "Store the key again"),
+    h("div.tools.end", h("button.danger", "Save mine anyway")));
 }

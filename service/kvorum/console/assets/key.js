@@ -100,9 +100,9 @@ function historyCard(page, { value, history }) {
 
 /** What a dialog does: change the key, unless it differs from what is shown now. */
 function change(page, name, fields, done) {
-  const { value, lease } = page.key.data;
+  const { value } = page.key.data;
   return async (typed) => {
-    await write(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag, lease }).finally(page.key.load);
+    await write(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag }).finally(page.key.load);
     return done;
   };
 }
@@ -125,16 +125,16 @@ async function look(page, { version, last }) {
 }
 
 function expire(page) {
-  const { path, lease, ttl_s: ttl } = page.key.data;
+  const { path, lease, seen, ttl_s: ttl } = page.key.data;
   const content = [
     h("p", names(path), lease ? ` ends with lease ${lease}.` : ttl === null ? " has no time to live." : ` has ${timeLeft(page.key)} left.`),
-    lease && banner("warning", "The key leaves its lease. It then stays when its program ends, and a lock that it stands for stays taken."),
+    lease && banner("warning", "The key will leave its lease. It will then stay when its program ends, and a lock that it stands for will stay taken."),
     ttlFields(false),
   ];
-  return confirm("Change the time to live?", "Change", content, change(page, "expire", {}, "The time to live was changed."));
+  return confirm("Change the time to live?", "Change", content, change(page, "expire", seen, "The time to live was changed."));
 }
 
 function remove(page) {
-  const content = h("p", names(page.key.data.path), " is deleted. You can put its value back for as long as history has it.");
+  const content = h("p", names(page.key.data.path), " will be deleted. You can put its value back for as long as history has it.");
   return confirm("Delete this key?", "Delete", content, change(page, "delete", {}, "The key was deleted."));
 }

@@ -2,9 +2,11 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table, visit,
+  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview,
+  submitOnCtrlEnter, table, visit,
 } from "./parts.js";
 import { ask, follow, loadUntil, notify, resource, state, write } from "./state.js";
+import { TTL_INPUT } from "./ttl.js";
 import { FORMS, toStore } from "./value.js";
 
 const CHANGES_SHOWN = 30;
@@ -126,7 +128,23 @@ function feed(changes, family, error) {
     changes.length ? h("ol.feed", changes.map(item)) : empty("Nothing yet", "Writes to these keys appear here as they happen."));
 }
 
+/** Fields whose text is kept as an editor's is, until it is stored or erased. */
+function keptFields(id, fields) {
+  function oninput({ target }) {
+    const typed = Object.fromEntries(new FormData(target.form));
+    state.editors.set(id, { typed, text: typed.name + typed.text, draft: "" });
+  }
+  function mounted(node) {
+    for (const [name, value] of Object.entries(state.editors.get(id)?.typed ?? {})) {
+      const control = node.querySelector(`[name=${name}]`);
+      control.type === "checkbox" ? (control.checked = true) : (control.value = value);
+    }
+  }
+  return h("div.stack", { oninput, onkeydown: submitOnCtrlEnter, mounted }, fields);
+}
+
 function create({ folder, family }, { home, path, cbor }) {
+  const id = `new ${folder ?? ""} ${family ?? ""}`;
   const isRaw = path.at(-1)?.type === "raw";
   const content = [
     path.length > 0 && h("p.muted", "Below ", names(path)),
@@ -137,13 +155,14 @@ function create({ folder, family }, { home, path, cbor }) {
     h("div.pair",
       field("Stored as", h("select", { name: "form" }, Object.entries(FORMS).filter(([value]) => value !== "cached" && (cbor || value !== "cbor")).map(([value, name]) =>
         h("option", { value, selected: isRaw && value === "text" }, name)))),
-      field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: 315360000, placeholder: "for ever" }))),
+      field("Time to live in seconds", h("input", { ...TTL_INPUT, placeholder: "for ever" }))),
     !isRaw && h("small.muted", cbor
       ? 'Type CBOR as JSON, in which a string has "quotes". Programs with values=cbor read no other form.'
       : 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
-  return confirm("New key", "Create", content, async (typed) => {
+  return confirm("New key", "Create", keptFields(id, content), async (typed) => {
     const { key } = await write("create", { ...typed, text: toStore(typed.form, typed.text), raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
+    state.editors.delete(id);
     location.hash = link("key", { key, family });
     return "The key was created.";
   });

@@ -119,12 +119,27 @@ export const pager = (view, fields, next, text = "Next page") =>
 
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
 
+/** A choice that a form needs before its button acts. Clicks at one place cannot both make it and press that button. */
+export const consent = (text) => h("label.check", h("input", { type: "checkbox", required: true }), text);
+
+export const submitOnCtrlEnter = (event) =>
+  void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form?.requestSubmit());
+
+/** Follows a refusal, if the outcome of an earlier try is unknown. */
+export const MAYBE_OWN = " Your own earlier try may be the cause.";
+
+let pressed = null;
+addEventListener("pointerdown", (event) => (pressed = event), true);
+addEventListener("keydown", () => (pressed = null), true);
+const lastPressed = () => pressed && document.elementFromPoint(pressed.clientX, pressed.clientY);
+
 /**
  * Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown.
  * The promise lasts until the dialog is closed and its request has ended, so a button that returns it rests that long.
+ * A dialog whose verb comes up under the pointer also needs a consent, or the click that opened it could be repeated on that verb.
  */
 export function confirm(title, verb, content, act) {
-  const dialog = { node: null, error: null, request: null };
+  const dialog = { node: null, error: null, request: null, isUnsure: false, needsConsent: false };
   const close = () => dialog.node.close();
   async function send(fields) {
     try {
@@ -132,15 +147,20 @@ export function confirm(title, verb, content, act) {
       close();
       notify(notice);
     } catch (error) {
-      dialog.error = error;
-      dialog.node.open ? state.draw() : notify(error.text);
+      dialog.error = error.text + (dialog.isUnsure && error.code !== "unknown" ? MAYBE_OWN : "");
+      dialog.isUnsure ||= error.code === "unknown";
+      dialog.node.open ? state.draw() : notify(dialog.error);
     }
   }
   function submit(event) {
     event.preventDefault();
     return (dialog.request = send(Object.fromEntries(new FormData(event.target))));
   }
-  const mounted = (node) => (dialog.node = node).showModal();
+  function mounted(node) {
+    (dialog.node = node).showModal();
+    dialog.needsConsent = lastPressed()?.matches("dialog button:not([type])");
+    state.draw();
+  }
   return new Promise((end) => {
     function onclose() {
       state.dialog = null;
@@ -152,7 +172,8 @@ export function confirm(title, verb, content, act) {
         h("form.stack", { onsubmit: submit },
           h("h2", { id: "question" }, title),
           h("div.stack", content),
-          h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
+          h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error)),
+          dialog.needsConsent && consent("Yes, I am sure"),
           h("div.tools.end", button(verb ? "Go back" : "Close", close),
             verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
     state.draw();

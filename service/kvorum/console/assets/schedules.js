@@ -19,7 +19,7 @@ function actions(list, app, { name, paused, stored }, isLate) {
   const run = () => atOnce(change(list, "run-schedule", { app, name },
     (answer) => (answer.is_new ? "A job was enqueued." : "Nothing was enqueued: the last job has not finished.")));
   const remove = () => confirm("Remove this schedule?", "Remove",
-    h("p", h("bdi", name), stored ? " is deleted, and enqueues no more jobs." : " leaves this list and the metrics. A worker whose code still declares the schedule creates it again."),
+    h("p", h("bdi", name), stored ? " will be deleted, and will enqueue no more jobs." : " will leave this list and the metrics. A worker whose code still declares the schedule creates it again."),
     () => change(list, "forget-schedule", { app, name }, () => "The schedule was removed."));
   return h("div.tools.end",
     action("Run now", run), action(paused ? "Resume" : "Pause", pause), (stored || isLate) && action("Remove", remove, { class: "danger" }));

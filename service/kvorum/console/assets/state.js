@@ -37,6 +37,7 @@ export async function ask(name, fields = {}, token = state.token) {
   try {
     const headers = { "X-Kvorum-Console": "token=" + token };
     const response = await fetch("api/" + name, { method: "POST", headers, body: bodyOf(fields), signal: AbortSignal.timeout(PATIENCE_MS) });
+    if (!response.ok) throw NO_SERVER; // a proxy's own answer can be JSON too
     answer = await response.json();
   } catch {
     throw NO_SERVER;

@@ -15,8 +15,8 @@ const SECTIONS = { tasks: "Queues of tasks", "by-task": "By task", workers: "Wor
 const CHANGES = {
   Retry: ["retry-jobs", ["dead", "cancelled"], null, "requeued"],
   "Run now": ["retry-jobs", ["delayed"], null, "made due now"],
-  Cancel: ["cancel-jobs", ["waiting", "delayed", "running"], "A running job is stopped. You can retry the job later.", "cancelled"],
-  Discard: ["discard-jobs", ["dead"], "A discarded job is deleted, and never runs.", "discarded"],
+  Cancel: ["cancel-jobs", ["waiting", "delayed", "running"], "A running job will be stopped. You can retry the job later.", "cancelled"],
+  Discard: ["discard-jobs", ["dead"], "A discarded job will be deleted, and will never run.", "discarded"],
 };
 
 const capital = (word) => word[0].toUpperCase() + word.slice(1);

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { duration, field } from "./parts.js";
 
-const TTL_S_MAX = 315360000;
+export const TTL_INPUT = { name: "ttl_s", type: "number", min: 0.1, max: 315360000, step: "any" };
 
 /** The time that the key of a resource has left. */
 export const timeLeft = (found) => duration(found.data.ttl_s - found.age());
@@ -19,7 +19,7 @@ export function keeps(found) {
 export function ttlFields(isForEver) {
   const onchange = ({ target }) => (target.form.ttl_s.disabled = target.checked);
   return [
-    field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: TTL_S_MAX, required: true, disabled: isForEver })),
+    field("Time to live in seconds", h("input", { ...TTL_INPUT, required: true, disabled: isForEver })),
     h("label.check", h("input", { type: "checkbox", checked: isForEver, onchange }), "Keep the key for ever"),
   ];
 }

@@ -48,6 +48,15 @@ def refused(tab, press):
     expect(tab.button("Save")).to_be_enabled()
 
 
+def consent(tab):
+    return tab.page.get_by_role("checkbox", name=re.compile("Replace this value|Store the key again|I am sure"))
+
+
+def middle(button):
+    box = button.bounding_box()
+    return box["x"] + box["width"] / 2, box["y"] + box["height"] / 2
+
+
 def address_of(console):
     return re.search(r"(http://\S+) until", console.text)
 
@@ -68,12 +77,110 @@ def test_only_its_own_button_decides_a_conflict(ops, db, open_key):
     assert db.get("k") == "theirs"
 
     db.set("k", "third")
+    consent(ops).check()
     refused(ops, partial(ops.button("Save mine anyway").press, "Enter"))
     expect(ops.page.get_by_role("group", name="Their value")).to_have_text('"third"')
     expect(ops.button("Save mine anyway")).not_to_be_focused()
+    expect(consent(ops)).not_to_be_checked()
     ops.button("Discard mine").click()
     expect(ops.value).to_have_text('"third"')
     assert db.get("k") == "third"
+
+
+def test_no_click_alone_decides_a_conflict(ops, db, open_key):
+    """The layout may put any button under the pointer. The box says of when its value is, and what came after."""
+    db.set("k", "first")
+    open_key()
+    ops.edit('"mine"')
+    db.set("k", "theirs")
+    refused(ops, ops.button("Save").click)
+    ops.button("Save mine anyway").click()
+    expect(consent(ops)).to_be_focused()
+    assert db.get("k") == "theirs"
+
+    ops.shows("When you pressed Save, the key held:")
+    db.set("k", "third")
+    ops.shows("changed this key again since you pressed Save")
+    db.delete("k")
+    ops.shows("Somebody has deleted this key")
+
+
+def test_a_dialog_that_opens_under_the_pointer_needs_a_consent(ops, db, open_key):
+    """The button that opens it is moved to where its verb comes up, as some window would have it."""
+    db.set("k", 1)
+    open_key()
+    ops.button("Delete key").click()
+    expect(ops.dialog).to_contain_text("k will be deleted.")
+    x, y = middle(ops.button("Delete"))
+    ops.button("Go back").click()
+    left, top = middle(ops.button("Delete key"))
+    ops.button("Delete key").evaluate("(node, by) => node.style.translate = by", f"{x - left}px {y - top}px")
+    ops.page.mouse.click(x, y)
+    expect(consent(ops)).not_to_be_checked()
+    ops.button("Delete").click()
+    expect(consent(ops)).to_be_focused()
+    assert db.get("k") == 1
+    consent(ops).check()
+    ops.button("Delete").click()
+    ops.shows("The key was deleted.")
+
+
+def test_a_save_whose_answer_is_lost_is_not_blamed_on_somebody(ops, db, open_key):
+    """Nor is the conflict that the next save meets. Here a proxy answers, with JSON of its own."""
+    db.set("k", 1)
+    open_key()
+    ops.edit("2")
+    gateway = {"status": 502, "json": {"message": "Bad Gateway"}}
+    ops.page.route("**/api/save", lambda route: route.fulfill(response=route.fetch(), **gateway), times=1)
+    ops.button("Save").click()
+    ops.shows("did not say whether this was done")
+    ops.shows("Your own earlier try may be the cause.")
+    refused(ops, ops.button("Save").click)
+    expect(ops.main).not_to_contain_text("Somebody")
+    assert db.get("k") == 2
+    ops.errors[:] = [error for error in ops.errors if "status of 502" not in error]
+
+
+def test_a_new_key_keeps_what_was_typed(ops, db, request):
+    """Through Escape and Back, and a reload would ask. Ctrl+Enter creates the key, which ends all that."""
+    would_ask = "!dispatchEvent(new Event('beforeunload', { cancelable: true }))"
+    db.set("other", 1)
+    ops.browse(request.node.name)
+    ops.allow_edits()
+    ops.button("New key").click()
+    ops.field("Name").fill("k")
+    ops.field("Value").fill('"typed"')
+    ttl_field(ops).fill("9000.5")
+    assert ops.page.evaluate(would_ask)
+    ops.page.keyboard.press("Escape")
+    ops.button("New key").click()
+    ops.page.go_back()
+    ops.follow(f"{request.node.name} (subspace)")
+    expect(ops.row("other")).to_be_visible()
+    ops.button("New key").click()
+    ops.field("Value").press("Control+Enter")
+    expect(ops.value).to_have_text('"typed"')
+    assert 8000 < db.ttl("k") < 9100
+    assert not ops.page.evaluate(would_ask)
+
+
+def test_a_ttl_lands_only_on_the_key_that_was_shown(ops, db, open_key):
+    """Not on another value, nor after a program has changed the TTL, even a counter's."""
+    db.set("k", "old")
+    open_key()
+    for meanwhile in (
+        partial(db.set, "k", 1),
+        partial(db.set, "k", 2, ttl=9000),
+        partial(db.expire, "k", 5000),
+        partial(db.persist, "k"),
+    ):
+        ops.button("Change TTL").click()
+        ttl_field(ops).fill("1000")
+        meanwhile()
+        ops.button("Change").click()
+        expect(ops.dialog).to_contain_text("Nothing was written")
+        assert db.ttl("k") > 1100
+        ops.button("Go back").click()
 
 
 def test_a_save_without_typing_is_a_write_or_a_conflict(ops, db, open_key):
@@ -91,6 +198,7 @@ def test_a_save_without_typing_is_a_write_or_a_conflict(ops, db, open_key):
         meanwhile()
         refused(ops, ops.button("Save").click)
         ops.shows(f"Somebody {text} this key")
+        consent(ops).check()
         ops.button("Save mine anyway").click()
         expect(ops.value).to_be_visible()
         assert (db.get("k"), db.ttl("k")) == ([1, 2], float("inf"))
@@ -110,6 +218,7 @@ def test_an_expired_key_comes_back_only_with_a_ttl_that_was_asked_for(ops, db, o
         refused(ops, ops.button("Save").click)
         ops.shows("This key has expired.")
         ops.inspect("expired")
+        consent(ops).check()
     else:
         expect(ops.row("expired")).to_be_visible()
         ops.button("Put this back").click()
@@ -124,10 +233,10 @@ def test_an_expired_key_comes_back_only_with_a_ttl_that_was_asked_for(ops, db, o
 
 
 def test_a_ttl_is_set_changed_and_removed(ops, db, open_key):
-    """Zero deletes nothing, and a value that a program writes meanwhile stays. The editor says what a save keeps."""
+    """Zero deletes nothing, a fraction is taken, and a counter may count on. The editor says what a save keeps."""
     db.set("k", 0)
     open_key()
-    for seconds, shown in ((90_000, "(1 d|24 h)"), (9000, "2 h")):
+    for seconds, shown in ((90_000, "(1 d|24 h)"), (9000.5, "2 h")):
         ops.button("Change TTL").click()
         ttl_field(ops).fill("0")
         ops.button("Change").click()
@@ -163,9 +272,9 @@ def test_a_ttl_replaces_only_a_lease_that_was_shown(ops, db, open_key):
 
     with db.lease(ttl=300) as lease:
         change(partial(db.set, "k", 1, lease=lease))
-        expect(ops.dialog).to_contain_text("bound this key to a lease")
+        expect(ops.dialog).to_contain_text("or its lease meanwhile")
         ops.page.keyboard.press("Escape")
-        change(lambda: expect(ops.dialog).to_contain_text("The key leaves its lease"))
+        change(lambda: expect(ops.dialog).to_contain_text("The key will leave its lease"))
         ops.shows("Leasenone")
     assert db.get("k") == 1
     change(partial(db.delete, "k"))

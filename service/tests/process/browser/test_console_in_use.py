@@ -185,6 +185,7 @@ def test_a_change_by_somebody_else_is_not_overwritten_unseen(ops, root):
     expect(ops.page.get_by_role("group", name="Their value")).to_have_text('"theirs"')
     assert db.get("mode") == "theirs"
     ops.inspect("conflict")
+    ops.page.get_by_label("Replace this value with mine").check()
     ops.button("Save mine anyway").click()
     ops.shows("Saved.")
     assert db.get("mode") == "mine"

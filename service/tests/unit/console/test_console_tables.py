@@ -50,5 +50,6 @@ async def test_keys_that_are_only_named_like_those_of_a_table_can_be_changed(pag
     """A table is known by its definition."""
     await db.set_many({("song", "definition"): {"format": 1}, ("song", "record", 1): "a"})
 
-    assert (await page.ask("key", key=key("song", "record", 1)))["writable"] == "all"
-    await page.ask("expire", key=key("song", "record", 1), ttl_s=600)
+    shown = await page.ask("key", key=key("song", "record", 1))
+    assert shown["writable"] == "all"
+    await page.ask("expire", key=key("song", "record", 1), tag=shown["value"]["tag"], ttl_s=600)
