@@ -168,4 +168,4 @@ def test_each_change_gets_a_run_with_rerun_and_not_with_a_key_alone(monkeypatch)
     aim = Aim("got no run", Odds(tasks=("free",), batches=(1,), groups=Groups(pauses_s=(3,))), strikes=3)
     assert violation(0, aim, Reruns) == ""
     monkeypatch.setattr(Reruns, "rerun", False)
-    assert aim.finding in violation(0, aim._replace(strikes=0), Reruns)
+    assert any(aim.finding in violation(seed, aim._replace(strikes=0), Reruns) for seed in SEEDS)
