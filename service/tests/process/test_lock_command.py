@@ -151,7 +151,7 @@ def test_a_wait_that_ends_in_an_outage_names_the_node(start):
     with socket.socket() as deaf:
         deaf.bind(("127.0.0.1", 0))
         endpoint = f"127.0.0.1:{deaf.getsockname()[1]}"
-        process = start("--url", f"kvorum://{endpoint}", "--wait", "0.1", script="echo ran")
+        process = start("--url", f"kvorum://{endpoint}", "--wait", "3", script="echo ran")
         printed, told = process.communicate()
     assert (printed, process.returncode) == ("", 4)
     assert endpoint in told

@@ -129,7 +129,7 @@ class Overview:
         of_backup = ("time_ms", "bytes", "duration_ms", "doubtful") if with_figures else ("time_ms",)
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
-            **(self._figures(page) if with_figures else {}),
+            **(self._figures(page) | {"http": self._http} if with_figures else {}),
             "closed": access.get("closed", self._edge.state.access.closed),
             "closed_wanted": access.get("closed_wanted", False),
             "access_problems": len(access.get("problems", ())),
@@ -139,7 +139,6 @@ class Overview:
             "archive": _without_texts(status.get("archive")),
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
-            "http": self._http,
             **self._ages(self._consensus.clock(), with_figures=with_figures),
         }
 
