@@ -565,7 +565,10 @@ async def test_a_slow_cluster_does_not_fill_the_outbox(db, monkeypatch):
         return await real(tr)
 
     async def send(count):
+        posted = len(layer._process._outbox) + count
         calls = [asyncio.create_task(layer.group_send("g", {})) for _ in range(count)]
+        while len(layer._process._outbox) + sum(call.done() for call in calls) < posted:
+            await asyncio.sleep(0.01)
         await asyncio.sleep(0.15)
         for call in calls:
             call.cancel()
