@@ -190,8 +190,6 @@ class CrashCampaign:
         self.cycles = cycles
         self.done: list[SeedReport] = []
         self.digests: set[int] = set()
-        self.unfinished = 0
-        """How many parts of the work were not finished in time."""
         self.flips = FlipReport()
         self.faults = FaultReport()
         self.kills: Counter[str] = Counter()
@@ -253,8 +251,6 @@ class CrashCampaign:
             found.append(f"{len(self.failures)} failures")
         if len(self.digests) < IMAGES_MIN:
             found.append(f"only {len(self.digests)} of {IMAGES_MIN} distinct images: give it more seeds")
-        if self.unfinished:
-            found.append(f"{self.unfinished} parts were not finished in time: give it fewer seeds or more minutes")
         if self.kills["cycles"] < self.cycles:
             found.append(f"only {self.kills['cycles']} of {self.cycles} stores were killed")
         acts = self.acts
@@ -304,8 +300,8 @@ class CrashCampaign:
         }
 
 
-def run(seeds: int, first: int, flips: int, faults: int, cycles: int, *, jobs: int, minutes: float) -> CrashCampaign:
-    """Run everything, in ``jobs`` processes and at most ``minutes``."""
+def run(seeds: int, first: int, flips: int, faults: int, cycles: int, *, jobs: int) -> CrashCampaign:
+    """Run everything, in ``jobs`` processes."""
     campaign = CrashCampaign(seeds, first, cycles)
     said = campaign.started
     with multiprocessing.get_context("spawn").Pool(jobs) as pool:
@@ -324,7 +320,7 @@ def run(seeds: int, first: int, flips: int, faults: int, cycles: int, *, jobs: i
             takers[pool.apply_async(_flip, (seed,), everything)] = partial(campaign.take_flips, seed)
         for seed in range(first, first + seeds):
             takers[pool.apply_async(examine, (seed,))] = campaign.take
-        while takers and campaign.minutes < minutes:
+        while takers:
             ready = [result for result in takers if result.ready()]
             for result in ready:
                 takers.pop(result)(result.get())
@@ -333,7 +329,6 @@ def run(seeds: int, first: int, flips: int, faults: int, cycles: int, *, jobs: i
             if time.monotonic() - said > PROGRESS_S:
                 said = time.monotonic()
                 _say(campaign.progress())
-        campaign.unfinished = len(takers)
     return campaign
 
 
@@ -346,7 +341,6 @@ def main(arguments: list[str]) -> int:
     parser.add_argument("--faults", type=int, default=1, help="let every system call of this many logs fail once")
     parser.add_argument("--cycles", type=int, default=200, help="kills of a store")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
-    parser.add_argument("--minutes", type=float, default=30.0, help="then it ends in any case")
     parser.add_argument("--json", type=Path, help="write the report here")
     parser.add_argument("--seed", type=int, help="only this seed, all its images")
     parser.add_argument("--image", type=int, help="only this image of the seed")
@@ -360,9 +354,7 @@ def main(arguments: list[str]) -> int:
         problems = examined.problems
         _say("\n".join(problems) or "nothing is wrong")
         return 1 if problems else 0
-    campaign = run(
-        taken.seeds, taken.first, taken.flips, taken.faults, taken.cycles, jobs=taken.jobs, minutes=taken.minutes
-    )
+    campaign = run(taken.seeds, taken.first, taken.flips, taken.faults, taken.cycles, jobs=taken.jobs)
     if taken.json is not None:
         taken.json.write_text(json.dumps(campaign.report(), indent=1) + "\n")
     _say("lives: " + ", ".join(f"{act} {count}" for act, count in campaign.acts.most_common()))
