@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
+from kvorum.cli.import_tables import TableGuard
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.subspaces import HERE, SUBSPACE_HELP, path_of, show_path
@@ -27,6 +28,7 @@ from kvorum_client._api.inspection import Inspector
 from kvorum_client._api.past import UNKNOWN
 from kvorum_client._sharing.relative_paths import holds_database
 from kvorum_client.database.values.codecs import codec_named
+from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
     import io
@@ -71,7 +73,8 @@ def import_keys(
     Standard input and pipes are written as they are read, and can't have --replace.
 
     The import refuses a target above the subspace that was exported, and values that the URL's codec cannot read. With
-    --replace, it also refuses a file without keys, and data that would exceed the target's quota.
+    --replace, it also refuses a file without keys, and data that would exceed the target's quota. Without it, the
+    import refuses to write into a table that the target has already.
     """
     if subspace not in {"", HERE}:
         _must_be_names(subspace)
@@ -123,6 +126,7 @@ class _Demands:
         """By family, the greatest by each of `_MEASURES`."""
         self.largest: list[_Write] = []
         self._largest_bytes = self.bytes = 0
+        self.may_write_tables = False
 
     def add(self, commit: list[_Write]) -> None:
         for family in {write.family for write in commit}:
@@ -197,7 +201,8 @@ class Import:
         self._file = file
         self._name = "standard input" if file == PIPE else file
         self._subspace = subspace
-        self._path = show_path((*target.address.path, *path_of(subspace)))
+        path = (*target.address.path, *path_of(subspace))
+        self._path, self._prefix = show_path(path), Subspace(path).prefix
         is_new = not target.address.endpoints and not holds_database(target.address.directory)
         self._may_move_up = subspace == HERE or is_new
         """A new directory has no other application, and its URL has no place for a subspace."""
@@ -233,8 +238,10 @@ class Import:
 
     def _check_and_write(self, spool: Spool | None, *, replace: bool) -> None:
         """A pipe has no ``spool``."""
-        demands = _Demands()
-        size, families, origins = self._check(demands, spool, replace=replace) if spool else (None, set(), set())
+        demands, tables = _Demands(), TableGuard(self._prefix, self._family, replace=replace)
+        size, families, origins = (
+            self._check(demands, spool, tables, replace=replace) if spool else (None, set(), set())
+        )
         if replace and not families:
             fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
         with opened(self._target, self._subspace) as (runner, db, _):
@@ -243,8 +250,13 @@ class Import:
                 self._to_clear = families
                 runner.run(_must_have_room(db, demands.bytes))
             runner.run(self._rehearse(db, demands))
-            checked = spool.batches() if spool else None
-            self._write(runner, db, checked or self._parsed(replace=replace), size)
+            if demands.may_write_tables:
+                tables.check_all(runner, db, self._batches(spool, replace=replace))
+            batches = self._batches(spool, replace=replace)
+            self._write(runner, db, batches if spool else tables.checked(runner, db, batches), size)
+
+    def _batches(self, spool: Spool | None, *, replace: bool) -> Iterator[Batch]:
+        return (spool.batches() if spool else None) or self._parsed(replace=replace)
 
     def _check_origins(self, origins: set[str], *, replace: bool) -> None:
         if replace or not self._may_move_up:
@@ -253,7 +265,9 @@ class Import:
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
 
-    def _check(self, demands: _Demands, spool: Spool, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
+    def _check(
+        self, demands: _Demands, spool: Spool, tables: TableGuard, *, replace: bool
+    ) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
         families: set[str | None] = set()
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
@@ -261,6 +275,7 @@ class Import:
             for batch in batches_of(reader):
                 families.update(self._family or family for _, _, _, _, family, _, _ in batch.lines)
                 demands.add(self._writes(batch))
+                demands.may_write_tables |= tables.concerns(batch)
                 spool.add(batch)
                 advanced(batch.characters)
         if replace and reader.has_changes:
