@@ -19,6 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from abuse.inputs import BLOCK, client_inputs, http_inputs, peer_inputs, streams
+from kvorum import __version__
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import (
@@ -123,7 +124,7 @@ def birth_id_of(port: int) -> bytes:
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port - HTTP_PORT_DISTANCE, timeout=30)) as asked:
         asked.request("GET", "/status")
         cluster_id = bytes.fromhex(json.loads(asked.getresponse().read())["cluster_id"])
-    greeting = Greeting(cluster_id, bytes(16), 99, 1, "elsewhere:9090", "", (0, 0), applies=NEWEST)
+    greeting = Greeting(cluster_id, bytes(16), 99, 1, "elsewhere:9090", __version__, (0, 0), applies=NEWEST)
     hello = encode_handshake(HandshakeKind.HELLO, encode_greeting(greeting))
     for _ in range(GREETINGS_MAX):
         with socket.create_connection(("127.0.0.1", port - PEER_PORT_DISTANCE), 30) as connection:

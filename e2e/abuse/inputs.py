@@ -13,6 +13,7 @@ import struct
 from typing import TYPE_CHECKING, Any, Final
 
 import kvorum_idl
+from kvorum import __version__
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import HandshakeKind, encode_greeting, encode_handshake, frame_header
@@ -260,7 +261,7 @@ def _hello(chance: random.Random, birth_id: bytes) -> bytes:
         node_id=90 + chance.randrange(9),
         incarnation=chance.randrange(2**64),
         client_endpoint=chance.choice(("", "elsewhere:9090", "x" * 300)),
-        version="",
+        version=__version__,
         position=(chance.choice((0, *NUMBERS)) % 2**64, chance.choice(NUMBERS) % 2**64),
         applies=chance.choice((NEWEST, NEWEST, 0, 2**32 - 1)),
     )

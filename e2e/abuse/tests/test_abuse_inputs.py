@@ -6,6 +6,8 @@ import itertools
 
 from abuse import parser
 from abuse.inputs import BLOCK, STREAM, client_inputs, http_inputs, peer_inputs, streams
+from kvorum.consensus.upkeep.versions import age_flaw
+from kvorum.peers.frames import HANDSHAKE_HEADER_BYTES, decode_greeting, handshake_bytes
 from kvorum.thrift.adapter import batches, commits, points, ranges, writes
 
 
@@ -31,6 +33,13 @@ def test_abuse_a_seed_gives_the_same_inputs_again() -> None:
         first, again, other = (list(make(7, block)) for block in (1, 1, 2))
         assert first == again != other
         assert BLOCK == len(first)
+
+
+def test_abuse_strangers_greet_with_a_release_that_nodes_admit() -> None:
+    """Else no node would read the frames that follow."""
+    for data in list(peer_inputs(7, 1, bytes(16)))[::2]:
+        end = handshake_bytes(data[:HANDSHAKE_HEADER_BYTES])
+        assert age_flaw(decode_greeting(data[HANDSHAKE_HEADER_BYTES:end])) is None
 
 
 def test_abuse_only_the_last_input_of_a_connection_may_end_it() -> None:
