@@ -6,7 +6,7 @@
 #
 #   DOCKER_BUILDKIT=1 docker build --target raftos-aiorocksdb -t kvorum:raftos-aiorocksdb .
 #
-# You can replace both base images by others with Python 3.11 to 3.14. Both need the same Python at the same path.
+# You can replace both base images by others with Python 3.14. Both need the same Python at the same path.
 ARG BASE_BUILD=python:3.14-slim-bookworm
 ARG BASE_RUN=python:3.14-slim-bookworm
 

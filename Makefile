@@ -16,8 +16,10 @@ BIN := $(VENV)/bin
 READY := $(VENV)/.ready
 SERVER_READY := $(VENV)/.server-ready
 LOCK := .ci/requirements-dev.lock
-# The Python that builds .venv: `make demo PYTHON=/path/to/python` uses this one.
-PYTHON ?= $(shell command -v python3.11 || command -v python3)
+# The newest Python for which rocksdict has a wheel.
+PYTHON_VERSION := $(file < $(dir $(lastword $(MAKEFILE_LIST))).python-version)
+# It builds all environments. `make demo PYTHON=/path/to/python` names another copy of it.
+PYTHON ?= python$(PYTHON_VERSION)
 # What installs the locked libraries into the target's environment. CI sets USE_UV, because uv is much quicker than pip.
 PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(@D)/bin/python,$(@D)/bin/python -m pip install --disable-pip-version-check) --quiet
 
@@ -27,10 +29,6 @@ DJANGO := build/django
 CELERY := build/celery
 OLDEST := build/oldest
 ENVIRONMENTS := $(patsubst %,build/%/.ready,frameworks django celery oldest)
-# django.tasks came with Django 6, which needs Python 3.12 or newer: `make django NEWEST=/path/to/python`.
-NEWEST ?= $(shell for python in python3.14 build/tools/bin/python3.14 python3.13 python3.12; do $$python -V >/dev/null 2>&1 && break; done; echo $$python)
-# Debian 12's Python is the oldest that kvorum supports. Another one: `make oldest OLDEST_PYTHON=/path/to/python3.11`.
-OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
 
 # A line with ##@ begins a group of make help-all, and the text after a target's ## describes the target.
 ##@ Start here
@@ -108,7 +106,7 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 
 RELEASE_TRIALS := sick fleet large-store teeth abuse celery-suite website
 RELEASE_CHECKS := frameworks django celery check test rest raft paxos crash \
-	extended previous newest newest-rest oldest oldest-rest languages prices power kubernetes
+	extended previous oldest oldest-rest languages prices power kubernetes
 # The caller's options must not narrow a part.
 RUN_WHOLE = unset MAKEFLAGS PYTEST_ADDOPTS TESTS TEETH ALGORITHM RELEASE PRODUCT PRICES CELERY_SUITE "$${!SIM_@}" "$${!CRASH_@}" "$${!ABUSE_@}"; \
 	GNUMAKEFLAGS=--no-print-directory .ci/run
@@ -174,7 +172,7 @@ $(CELERY)/source/.ready: $(CELERY)/.ready
 old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) $(CELERY)/.ready ## run the previous release's guides against HEAD
 	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(TESTS)
 
-languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
+languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.27, Node.js 26 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
 
 OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
@@ -183,8 +181,7 @@ OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surfa
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
 # The third collects the browser's tests, and this environment has no Playwright.
-# Tables need a newer pydantic than the server.
-OLDEST_TESTS := --ignore-glob='*/test_table*' -k 'not (refusal_may_quote_characters or reference_of_commands or suites_are_the_whole)'
+OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or suites_are_the_whole)'
 
 oldest: $(OLDEST)/.ready ## run the tests of make test with each library at its lower bound
 	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
@@ -318,9 +315,7 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
-	@test -x .venv/lock-newest/bin/pip-compile || { $(NEWEST) -m venv .venv/lock-newest && .venv/lock-newest/bin/pip install --quiet pip-tools; }
-	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock .ci/requirements-{frameworks,celery,oldest}.lock
-	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile .ci/requirements-django.lock
+	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock .ci/requirements-{frameworks,django,celery,oldest}.lock
 
 docs: $(READY) ## build the documentation site in build/site
 	@$(BIN)/python docs/scripts/build_site.py
@@ -345,17 +340,11 @@ raftos: $(READY) ## install a consensus algorithm that loses data, to try it: kv
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps raftos==0.2.6 msgpack
 	@$(BIN)/python -c 'import raftos'
 
-# The Python that builds an environment.
-BUILDER = $(PYTHON)
-build/django/.ready: BUILDER = $(NEWEST)
-build/oldest/.ready: BUILDER = $(OLDEST_PYTHON)
-
 # venv writes `activate` last, so an environment without that file was interrupted.
 define create_venv
-@test -n "$(BUILDER)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-@$(BUILDER) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(BUILDER) is $$($(BUILDER) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
-@$(BUILDER) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(BUILDER) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
-@test -x $(@D)/bin/python && test -f $(@D)/bin/activate || { echo "building $(@D) with $(BUILDER)"; $(BUILDER) -m venv $(@D); }
+@$(PYTHON) -c 'import sys; sys.exit("%d.%d" % sys.version_info[:2] != "$(PYTHON_VERSION)")' 2>/dev/null || { echo "the server needs Python $(PYTHON_VERSION): install it, for example with uv python install $(PYTHON_VERSION), or call make PYTHON=/path/to/python$(PYTHON_VERSION)" >&2; exit 1; }
+@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python$(PYTHON_VERSION)-venv)" >&2; exit 1; }
+@test -x $(@D)/bin/python && test -f $(@D)/bin/activate || { echo "building $(@D) with $(PYTHON)"; $(PYTHON) -m venv $(@D); }
 endef
 
 $(SERVER_READY): pyproject.toml $(LOCK)

@@ -16,14 +16,14 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [frameworks, django, celery, check, test, rest, newest, oldest, extended, languages]
+        part: [frameworks, django, celery, check, test, rest, oldest, extended, languages]
     steps:
       - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the tests build earlier releases from the history
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -38,7 +38,7 @@ jobs:
           fetch-depth: 0 # the upgrade scenarios build earlier releases from the history
       - uses: actions/setup-python@v7
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
@@ -72,7 +72,7 @@ jobs:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
       - uses: azure/setup-helm@9bc31f4ebc9c6b171d7bfbaa5d006ae7abdb4310 # v5.0.1
       - name: Build wheel, chart and image; their version must be the tag's
         run: |

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import dataclasses
 from dataclasses import dataclass
-from typing import Any, NamedTuple, TypeVar
-
-_Class = TypeVar("_Class", bound=type)
+from typing import Any, NamedTuple
 
 
-def _reads_older_pickles(cls: _Class) -> _Class:
+def _reads_older_pickles[Class: type](cls: Class) -> Class:
     """A frozen dataclass with slots pickles a list of its fields. Newer fields must come last, and have defaults."""
 
     def set_state(self: Any, values: list[Any]) -> None:

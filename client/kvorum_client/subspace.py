@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client.tuples import Element, Versionstamp, pack, unpack
 from kvorum_idl.values import BEHIND_ALL as BEHIND_ALL  # noqa: PLC0414 - imported from here by the command line and console
 
-Key: TypeAlias = Element
+type Key = Element
 """A key: a tuple, or a single element, which stands for the tuple of that one element."""
 
 

@@ -9,7 +9,7 @@ await the calls of a database and its transactions, `sleep`, and a `Bridge.handl
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.inline import here, next_of, on_loop, the_loop
@@ -68,9 +68,6 @@ __all__ = [
 ]
 
 
-T = TypeVar("T")
-
-
 async def sleep(seconds: float) -> None:
     """Sleep like `asyncio.sleep`, in a recipe that may run for an async or a blocking caller."""
     await on_loop(asyncio.sleep(seconds))
@@ -105,7 +102,7 @@ async def changes_since(client: KvorumClient, ranges: Sequence[tuple[bytes, byte
     return await Inspector(client).changes(ranges, version, limit)
 
 
-def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+def must_be_awaited[T](tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """
     Return the coroutine ``write`` as one step of a transaction: it takes its turn, and is undone if it raises.
 

@@ -8,7 +8,7 @@ can read them. Specification: design/tuple.md in FoundationDB's repository.
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from kvorum_client.errors import InvalidRequestError
@@ -61,8 +61,8 @@ class Versionstamp(NamedTuple):
     """A number from 0 to 65,535 that the program chooses, to order the writes of one commit."""
 
 
-Element: TypeAlias = (
-    "bytes | str | int | float | bool | UUID | SingleFloat | Versionstamp | tuple[Element, ...] | list[Element] | None"
+type Element = (
+    bytes | str | int | float | bool | UUID | SingleFloat | Versionstamp | tuple[Element, ...] | list[Element] | None
 )
 """What a tuple may hold. A list is packed as a tuple, and comes back as one."""
 

@@ -11,13 +11,12 @@ import sys
 import time
 from importlib.machinery import BuiltinImporter, ModuleSpec
 from types import BuiltinFunctionType
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
-Loop = TypeVar("Loop", bound="asyncio.AbstractEventLoop")
 
 # A second instance of the module: no patch of `time` reaches its functions, even one that is in force already.
 _real: Final = BuiltinImporter.create_module(ModuleSpec("time", None))
@@ -66,7 +65,7 @@ def machine_ns() -> int:
     return int(parts[0] * 1_000_000_000 + parts[1])
 
 
-def steady(loop: Loop) -> Loop:
+def steady[Loop: "asyncio.AbstractEventLoop"](loop: Loop) -> Loop:
     """Keep a loop of asyncio on real seconds from now on. One with a clock of its own, real or virtual, keeps that."""
     if getattr(loop.time, "__module__", None) in {"asyncio.base_events", "freezegun.api"}:
         ahead = float(loop.time()) - monotonic()  # timers may have been set by a patched clock

@@ -10,12 +10,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-T = TypeVar("T")
 
 
 def _start_thread(function: Callable[[], None]) -> None:
@@ -25,7 +23,7 @@ def _start_thread(function: Callable[[], None]) -> None:
         function()
 
 
-async def in_own_thread(call: Callable[[], T], start: Callable[[Callable[[], None]], None] = _start_thread) -> T:
+async def in_own_thread[T](call: Callable[[], T], start: Callable[[Callable[[], None]], None] = _start_thread) -> T:
     """What a blocking function returns or raises, in a thread that ``start`` makes for it."""
     loop = asyncio.get_running_loop()
     found: asyncio.Future[T] = loop.create_future()

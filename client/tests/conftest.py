@@ -98,7 +98,7 @@ class ScriptedNode:
                         watches.append(asyncio.create_task(self._answer_watch(message, writer)))
                     else:
                         await self._answer(message, writer)
-        except (ConnectionError, DropConnection):
+        except ConnectionError, DropConnection:
             writer.transport.abort()
         except asyncio.CancelledError:
             writer.transport.abort()
@@ -115,7 +115,7 @@ class ScriptedNode:
         """A watch that waits holds up no other call of its connection."""
         try:
             await self._answer(message, writer)
-        except (ConnectionError, DropConnection):
+        except ConnectionError, DropConnection:
             writer.transport.abort()
 
     async def _answer(self, message: bytes, writer: asyncio.StreamWriter) -> None:

@@ -1,5 +1,5 @@
 # In the root of the repository: docker build -t shop:dev -f docs/shop/Dockerfile .
-FROM python:3.11-slim-bookworm
+FROM python:3.14-slim-bookworm
 WORKDIR /src
 COPY pyproject.toml README.md LICENSE ./
 COPY client client

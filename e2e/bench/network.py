@@ -10,13 +10,11 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import uvloop
 
 from kvorum.testing import Process
-
-T = TypeVar("T")
 
 NODE_HOST: Final = "127.0.0.1"
 RELAY_HOST: Final = "127.0.0.2"
@@ -37,7 +35,7 @@ Dial = Callable[["_Socket"], Coroutine[Any, Any, None]]
 class _Socket(asyncio.Protocol):
     """One of the two sockets of a relayed connection. What it receives, also the end, goes to the other one."""
 
-    def __init__(self, network: "Network", dial: Dial | None = None) -> None:
+    def __init__(self, network: Network, dial: Dial | None = None) -> None:
         self._network, self._dial = network, dial
         self._received: deque[tuple[float, bytes]] = deque()
         self._other: _Socket | None = None
@@ -58,7 +56,7 @@ class _Socket(asyncio.Protocol):
         self._network.transports.discard(self.transport)
         self.data_received(b"")
 
-    def join(self, other: "_Socket", link: Link) -> None:
+    def join(self, other: _Socket, link: Link) -> None:
         self._other, self._link = other, link
         self._pass_on()
 
@@ -114,7 +112,7 @@ class Network:
 
         return f"{host}:{self._run(self._listen(host, port, partial(self._dial, choose, ())))}"
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return asyncio.run_coroutine_threadsafe(work, self._loop).result()
 
     async def _listen(self, host: str, port: int, dial: Dial) -> int:

@@ -19,7 +19,7 @@ from contextlib import AbstractContextManager, ExitStack
 from functools import cached_property
 from pathlib import Path
 from types import ModuleType
-from typing import Any, Final, NamedTuple, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self
 
 from bench import machine
 from bench.clusters import BenchError
@@ -27,7 +27,6 @@ from bench.generator import Generator
 from bench.verdicts import Verdict
 from kvorum_client import KvorumError
 
-T = TypeVar("T")
 Result = dict[str, Any]
 """What `--json` keeps."""
 
@@ -130,7 +129,7 @@ class Ratio(NamedTuple):
         return f"{self.median:.2f}{spread}"
 
 
-def alternate(sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
+def alternate[T](sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, list[T]]:
     """Run each side once in a round; every other round goes backwards, so that a drift of the machine favours none."""
     runs: dict[str, list[T]] = {name: [] for name in sides}
     for number in range(rounds):
@@ -154,7 +153,7 @@ class Harness:
         """The load generator, compiled when it is first needed."""
         return Generator(self.folder)
 
-    def enter(self, manager: AbstractContextManager[T]) -> T:
+    def enter[T](self, manager: AbstractContextManager[T]) -> T:
         """Start a cluster or a connection that lasts until the end of the run."""
         return self._stack.enter_context(manager)
 

@@ -19,7 +19,7 @@ class Verdict(NamedTuple):
     on_the_clock: bool = False
     """Whether a slow machine alone can make it fail. `--report-times` forgives such a verdict."""
 
-    def timed(self) -> "Verdict":
+    def timed(self) -> Verdict:
         """The same verdict, on the clock."""
         return self._replace(on_the_clock=True)
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 import json
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
-T = TypeVar("T")
 
 COMMAND_S: Final = 60.0
 PROGRESS_S: Final = 15.0
@@ -89,7 +88,7 @@ class Kubectl:
         self("apply", "--filename", "-", given=json.dumps({"apiVersion": "v1", "kind": "List", "items": objects}))
 
 
-def wait_until(condition: Callable[[], T], what: str, within_s: float, *, pause_s: float = 0.5) -> T:
+def wait_until[T](condition: Callable[[], T], what: str, within_s: float, *, pause_s: float = 0.5) -> T:
     """
     Ask until the condition neither raises `NotYetError` nor `CommandError`, and return its answer.
 

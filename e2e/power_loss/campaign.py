@@ -93,7 +93,7 @@ def _play(rig: Rig, name: str, options: argparse.Namespace) -> bool:
     began, cuts_before = time.monotonic(), len(rig.cuts)
     try:
         scene(rig, math.ceil(rounds * options.scale))
-    except (AssertionError, ProcessFailedError, OSError):
+    except AssertionError, ProcessFailedError, OSError:
         traceback.print_exc()
         for node in rig.nodes:
             print(f"--- {node}\n{node.tail()}")

@@ -34,7 +34,7 @@ class Checkout:
         for name in (".ci/run", ".ci/e2e", ".ci/figures", "Makefile"):
             self.write(name, (ROOT / name).read_text())
         for name in (".ci/packages", ".ci/tools", ".ci/languages", ".venv/bin/python", "bin/actionlint"):
-            self.write(name, "#!/bin/sh\nnewest=python\n")
+            self.write(name, "#!/bin/sh\n")
         self.write("bin/make", MAKE)
         self.write("service/kvorum/__init__.py", '__version__ = "0.9.0"\n')
         self.path = f"{folder}/bin:{os.environ['PATH']}"

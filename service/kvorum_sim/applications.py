@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import math
 import random
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum_client import (
     ClientClosedError,
@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from kvorum_sim.process import Process
     from kvorum_sim.world import World
 
-T = TypeVar("T")
 
 APPLICATIONS: Final = 3
 KINDS: Final = ("get", "set", "delete", "own", "scan", "transfer", "sum", "count", "tally", "look again")
@@ -216,7 +215,7 @@ class Applications(Workload):
 
     # --- what a client is told ---
 
-    async def _told(self, what: str, call: Awaitable[T], budget_s: float) -> tuple[str, T | None]:
+    async def _told[T](self, what: str, call: Awaitable[T], budget_s: float) -> tuple[str, T | None]:
         """The outcome and result of a call, which must end in time."""
         world = self.world
         begun = world.now()

@@ -183,7 +183,7 @@ def commit() -> str:
             check=True,
             cwd=Path(__file__).parent,
         )
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return found.stdout.strip()
 

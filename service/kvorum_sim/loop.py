@@ -17,7 +17,7 @@ from asyncio import events
 from contextvars import copy_context
 from heapq import heappop, heappush
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVarTuple
 
 from kvorum.core.errors import LocalError
 
@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
     from contextvars import Context
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 STEPS_MAX: Final = 50_000_000
@@ -47,7 +46,7 @@ def seeded_start(seed: int | str) -> float:
     return float(round(START_S_MAX ** random.Random(f"start {seed}").random()))
 
 
-def with_room(function: Callable[[*Ts], T], *args: *Ts) -> T:
+def with_room[*Ts, T](function: Callable[[*Ts], T], *args: *Ts) -> T:
     """
     Call a function with half a megabyte of Python's stack free.
 
@@ -156,7 +155,7 @@ class VirtualLoop(BareLoop):
 
     # --- running ---
 
-    def run_until_complete(self, future: Awaitable[T]) -> T:  # type: ignore[override]
+    def run_until_complete[T](self, future: Awaitable[T]) -> T:
         """
         Run until the future is done.
 
@@ -339,7 +338,7 @@ class VirtualLoop(BareLoop):
         """A future of this loop."""
         return asyncio.Future(loop=self)
 
-    def create_task(  # type: ignore[override]
+    def create_task[T](  # type: ignore[override]
         self,
         coro: Coroutine[Any, Any, T],
         *,

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import LocalError, OutOfSpaceError, WriteStalledError
 from kvorum.core.ports import EngineFiles, EngineStatistics
@@ -29,7 +29,7 @@ KEYS_BYTES: Final = 1024 * 1024
 
 _FULL: Final = "the engine was told that there is no space"
 
-_Change: TypeAlias = tuple[bytes, bytes | None, bytes | None]
+type _Change = tuple[bytes, bytes | None, bytes | None]
 """(key, value, None) puts, (key, None, None) deletes, (begin, None, end) deletes a range."""
 
 

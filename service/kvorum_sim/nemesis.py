@@ -8,7 +8,7 @@ same node at the same time.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.machine import TransferAsked
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvorum_sim.sockets import SimulatedSockets
     from kvorum_sim.world import World
 
-    Strike: TypeAlias = Callable[[World], Awaitable[bool]]
+    type Strike = Callable[[World], Awaitable[bool]]
 
 STOP_S: Final = 20.0
 """A process that hasn't stopped after this time is killed, as Kubernetes does."""

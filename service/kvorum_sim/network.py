@@ -371,11 +371,11 @@ class SimulatedLinks:
         if self._alive:
             self.handler.link_down(peer, "it is no member of the cluster any more")
 
-    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes, None]:
+    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes]:
         """See `core.ports.PeerLinks.fetch`."""
         return self._fetch(peer, request)
 
-    async def _fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def _fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes]:
         network = self._network
         refused = ""
         if peer not in self._dials or not self._alive:

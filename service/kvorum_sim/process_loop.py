@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import types
-from typing import TYPE_CHECKING, Any, TypeVar, TypeVarTuple
+from typing import TYPE_CHECKING, Any, TypeVarTuple
 
 from kvorum_sim.loop import BareLoop
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
 
     from kvorum_sim.loop import VirtualLoop
 
-T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
@@ -67,7 +66,7 @@ class ProcessLoop(BareLoop):
         """As asyncio's."""
         return self._loop.create_future()
 
-    def create_task(  # type: ignore[override]
+    def create_task[T](  # type: ignore[override]
         self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
     ) -> asyncio.Task[T]:
         """Create a task that ends with the process and waits while it is paused."""
@@ -94,7 +93,7 @@ class ProcessLoop(BareLoop):
         return (self.paused or self.blocked) and self.alive
 
     @types.coroutine
-    def _steps(self, coro: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
+    def _steps[T](self, coro: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         error: BaseException | None = None
         while True:
             try:

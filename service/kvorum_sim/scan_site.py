@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import errno
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum.consensus.base import frames
 from kvorum.integrity.scan_node import assemble_scan
@@ -20,7 +20,6 @@ if TYPE_CHECKING:
     from kvorum.storage.table_spans import TableSpan
     from kvorum_sim.process_loop import ProcessLoop
 
-T = TypeVar("T")
 
 LOOK_S: Final = 0.25
 """As `app.node`'s."""
@@ -89,7 +88,7 @@ class _Host:
         if not task.cancelled():
             task.result()
 
-    def in_thread(self, call: Callable[[], T]) -> asyncio.Future[T]:
+    def in_thread[T](self, call: Callable[[], T]) -> asyncio.Future[T]:
         loop = self._process.loop
         result: asyncio.Future[T] = loop.create_future()
         loop.call_later(THREAD_S, lambda: result.set_result(call()))
@@ -122,10 +121,10 @@ class _Volume:
     def view(self) -> OwnedView:
         return self._process.staging.engine.snapshot()
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         yield from ()
 
-    def check(self) -> Generator[int, None, None]:
+    def check(self) -> Generator[int]:
         yield 1
 
     def tables(self) -> list[TableSpan]:
@@ -135,6 +134,6 @@ class _Volume:
         """Each flush ends a piece."""
         return self._process.staging.engine.flushed_batches
 
-    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:
+    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int]:
         del anew
         yield table.size

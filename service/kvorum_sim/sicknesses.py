@@ -8,7 +8,7 @@ machine, so it outlasts a restart of the process.
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum_sim.restarts import restart
 
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
     from kvorum_sim.world import World
 
-    Sickness: TypeAlias = Callable[[World, NodeId, float], Awaitable[None]]
+    type Sickness = Callable[[World, NodeId, float], Awaitable[None]]
 
 SYNC_S: Final = 0.2
 STORE_S: Final = 0.1

@@ -12,7 +12,7 @@ import asyncio
 import errno
 import random
 from collections import Counter, deque
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_sim.loop import SimulationError
 from kvorum_sim.probes import Probe
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvorum_sim.network import SimulatedNetwork
     from kvorum_sim.process_loop import ProcessLoop
 
-    Place: TypeAlias = str | NodeId
+    type Place = str | NodeId
     """A client by its name, a node by its id."""
 
 SERVICE: Final = "kvorum"

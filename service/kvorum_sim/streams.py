@@ -58,7 +58,7 @@ class SimulatedStream:
                 self._making.cancel()
             self._changed.set()
 
-    async def items(self, incarnation: Incarnation, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def items(self, incarnation: Incarnation, request: bytes) -> AsyncGenerator[bytes]:
         """
         Receive what the maker sends.
 

@@ -14,7 +14,7 @@ import random
 import zlib
 from collections import Counter
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.cluster.birth import Listed
 from kvorum.core.cluster import Configuration, Member
@@ -49,7 +49,6 @@ if TYPE_CHECKING:
 
 __all__ = ["REQUEST_TIMEOUT_S", "Violation", "World"]
 
-T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 10.0
 """Deadline of a client's call, as the service's default."""
@@ -157,7 +156,7 @@ class World:
 
     # --- running ---
 
-    def run(self, story: Coroutine[object, object, T]) -> T:
+    def run[T](self, story: Coroutine[object, object, T]) -> T:
         """Run a coroutine to its end, then end all tasks."""
         # Little of a history is garbage before its end, and no finalizer may run at a moment that no seed decides.
         gc.disable()

@@ -5,7 +5,7 @@ from __future__ import annotations
 import inspect
 import math
 from random import Random
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client._api.reads import PAGE_PAIRS, Reads, binary, checked_age
 from kvorum_client._base import times
@@ -48,8 +48,6 @@ if TYPE_CHECKING:
     from kvorum_client._connections.pool import Connector
     from kvorum_client._connections.tls import Tls
     from kvorum_client.observer import Observer
-
-T = TypeVar("T")
 
 
 class KvorumClient(Reads, Inquiries):
@@ -458,7 +456,7 @@ class KvorumClient(Reads, Inquiries):
         """Return whether this client began the transaction, in this process."""
         return transaction.caller is self.caller
 
-    async def run(
+    async def run[T](
         self,
         body: Callable[[Transaction], Awaitable[T]],
         *,

@@ -80,7 +80,7 @@ class Inspector:
             ]
         try:
             return not (await commit(self._caller, fields, None)).unmet
-        except (ConflictError, TransactionTooOldError, FutureVersionError):
+        except ConflictError, TransactionTooOldError, FutureVersionError:
             return False
 
     async def judge(self, transaction: Transaction) -> None:

@@ -27,7 +27,7 @@ def read_key(text: str) -> Key:
         return text
     try:
         key: Key = _element(ast.parse(text, mode="eval").body)
-    except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
+    except ValueError, TypeError, SyntaxError, RecursionError, MemoryError:
         msg = f"{text[:40]!r} is no tuple as Python writes it, such as ('user', 42)"
         raise ValueError(msg) from None
     return key

@@ -10,11 +10,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from numbers import Real
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum_client.errors import InvalidRequestError
 
-Data: TypeAlias = bytes | bytearray | memoryview | str
+type Data = bytes | bytearray | memoryview | str
 """A key, a value or a bound. Text is written as UTF-8; results are always ``bytes``."""
 
 FAMILY_BYTES_MAX: Final = 255

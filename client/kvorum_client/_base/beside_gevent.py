@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base.interrupts import SIGNAL_S
 from kvorum_idl.clock import monotonic
@@ -19,8 +19,6 @@ from kvorum_idl.threads import in_own_thread
 if TYPE_CHECKING:
     import selectors
     from collections.abc import Callable, Coroutine
-
-T = TypeVar("T")
 
 
 def is_patched() -> bool:
@@ -57,7 +55,7 @@ class RealLoop(asyncio.SelectorEventLoop):
         return await in_own_thread(lambda: _original("socket", "getaddrinfo")(host, port, **options), start_thread)
 
 
-def wait_for(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
+def wait_for[T](loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine on the loop of another thread; only the greenlet that called waits."""
     gevent = import_module("gevent")
     hub = gevent.get_hub()

@@ -10,15 +10,13 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_idl.clock import steady
 
 if TYPE_CHECKING:
     import selectors
     from collections.abc import AsyncIterator, Coroutine
-
-T = TypeVar("T")
 
 
 class Host(Protocol):
@@ -38,7 +36,7 @@ class Host(Protocol):
         """That of the loop; None where it cannot lend sockets."""
         ...
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and wait for its result."""
         ...
 
@@ -53,7 +51,7 @@ class _Here(threading.local):
 here: Final = _Here()
 
 
-def run(work: Coroutine[Any, Any, T], host: Host) -> T:
+def run[T](work: Coroutine[Any, Any, T], host: Host) -> T:
     """Run a coroutine to its end in this thread."""
     outer = here.host  # a signal handler or a codec may make calls too
     try:
@@ -69,13 +67,13 @@ def run(work: Coroutine[Any, Any, T], host: Host) -> T:
     raise AssertionError(msg)
 
 
-async def on_loop(work: Coroutine[Any, Any, T]) -> T:
+async def on_loop[T](work: Coroutine[Any, Any, T]) -> T:
     """Await a coroutine that needs the event loop, in a recipe that may run in a blocking caller's thread."""
     host = here.host
     return await work if host is None else host.call(work)
 
 
-async def next_of(items: AsyncIterator[T]) -> T | None:
+async def next_of[T](items: AsyncIterator[T]) -> T | None:
     """
     Return the next item of an async iterator, or None at its end.
 

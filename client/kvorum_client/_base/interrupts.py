@@ -10,7 +10,7 @@ from __future__ import annotations
 import _thread
 import sys
 import threading
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum_idl.interrupts import is_interrupt, pass_on
 
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
 
 __all__ = ["SIGNAL_S", "Outcome", "is_interrupt", "pass_on", "sheltered"]
 
-T = TypeVar("T")
 
 SIGNAL_S: Final = 1.0
 """
@@ -30,7 +29,7 @@ The kernel may give a signal to any thread. Python then only notes the signal, a
 _NO_TIMEOUT: Final = -1
 
 
-class Outcome(Generic[T]):
+class Outcome[T]:
     """The result of another thread's work. Unlike a future, it has no lock with which the waiter could block it."""
 
     def __init__(self) -> None:
@@ -70,14 +69,14 @@ class Outcome(Generic[T]):
         return self._result.pop()
 
 
-def sheltered(work: Callable[[], T]) -> T:
+def sheltered[T](work: Callable[[], T]) -> T:
     """Run a function that takes locks or imports modules in a new thread, where no handler can interrupt it."""
     outcome: Outcome[T] = Outcome()
     if sys.is_finalizing():  # no other thread runs any more
         return work()
     try:
         _thread.start_new_thread(outcome.settle, (work,))  # `threading` takes locks of its own
-    except RuntimeError as error:  # Python 3.12 starts none in an exit handler
+    except RuntimeError as error:  # the process may start no more threads
         pass_on(error)
         outcome.settle(work)
     return outcome.wait()

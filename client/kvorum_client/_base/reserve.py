@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Part: TypeAlias = Literal["work", "acks", "sessions"] | None
+type Part = Literal["work", "acks", "sessions"] | None
 
 part: Final[ContextVar[Part]] = ContextVar("the part of the reserve that commits may use", default=None)
 

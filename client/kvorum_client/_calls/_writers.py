@@ -9,12 +9,11 @@ from __future__ import annotations
 import asyncio
 import threading
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-T = TypeVar("T")
 
 AWAY_S: Final = 2.0
 """A writer has left if it begins no other write for so long."""
@@ -28,7 +27,7 @@ MEMORY: Final = 0.8
 _waiting_thread: Final[ContextVar[threading.Thread | None]] = ContextVar("kvorum's waiting thread", default=None)
 
 
-def for_this_thread(call: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
+def for_this_thread[T](call: Callable[[], Coroutine[Any, Any, T]]) -> Coroutine[Any, Any, T]:
     """Make this thread the writer of a call that it hands to the loop, where each call gets a new task."""
     thread = threading.current_thread()
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base import reserve
 from kvorum_client._connections.wire import struct_type
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from kvorum_client._calls.calls import Caller
 
-Ask: TypeAlias = "Callable[[str, dict[str, object]], Awaitable[Any]]"
+type Ask = Callable[[str, dict[str, object]], Awaitable[Any]]
 """Makes a call, given by its method and its fields."""
 
 PAGE_KEYS: Final = 1000

@@ -11,7 +11,7 @@ These rules keep the cache from giving a program an older value than the program
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._calls.cache_templates import Get, Write, Written
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from kvorum_client._calls.cache_templates import Change, Requests
     from kvorum_client._calls.direct import DirectCaller
 
-    Run: TypeAlias = Callable[[Coroutine[Any, Any, Any]], Any]
+    type Run = Callable[[Coroutine[Any, Any, Any]], Any]
     """Runs a coroutine for a blocking caller."""
 
 EPOCHS_MAX: Final = 5

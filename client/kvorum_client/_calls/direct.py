@@ -59,7 +59,8 @@ class DirectCaller(Caller):
 
     def __init__(self, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
-        self._make_spare = partial(Caller, *arguments, **options | {"observer": None, "on_wait": None})
+        options |= {"observer": None, "on_wait": None}
+        self._make_spare = partial(Caller, *arguments, **options)
         self._spare: Caller | None = None
         """Makes the requests of finalizers that have interrupted the loop, on another one."""
         self.holds_up_node: Callable[[], bool] | None = None

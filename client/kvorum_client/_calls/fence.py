@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 from operator import methodcaller
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
@@ -32,7 +32,7 @@ if TYPE_CHECKING:
     from kvorum_client._calls.throttle import Throttle
     from kvorum_client._monitor.leader import LeaderTracker
 
-Identity: TypeAlias = tuple[bytes, int]
+type Identity = tuple[bytes, int]
 """The client id and the request id of a write."""
 
 FENCES: Final = 9

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client.errors import KvorumError
 from kvorum_client.results import ClusterHealth, NodeHealth
@@ -13,8 +13,6 @@ if TYPE_CHECKING:
 
     from kvorum_client._calls.calls import Caller
     from kvorum_client.results import NodeStatus
-
-T = TypeVar("T")
 
 
 class Inquiries:
@@ -64,7 +62,7 @@ class Inquiries:
             current_term=health.current_term,
         )
 
-    async def _first(self, ask: Callable[[str], Awaitable[T]]) -> T:
+    async def _first[T](self, ask: Callable[[str], Awaitable[T]]) -> T:
         problem: KvorumError | None = None
         leader = self.caller.nodes.leader
         for endpoint in sorted(self.caller.nodes.pools, key=lambda known: known != leader):

@@ -280,7 +280,7 @@ class WatchCalls:
         """Move the position behind a good reply, and give its new events."""
         self.reply, self.wanted_at = None, math.inf
         events = [event for event in answer.events if event.version > self.position]
-        self.position = max(answer.resume_version, self.position)
+        self.position = max(answer.resume_version, self.position or 0)
         self.history = answer.history or self.history
         self._caller.news += bool(events)
         if events:

@@ -250,7 +250,7 @@ class NodePool:
         try:
             self._reserved = await self._dialler.connect(Deadline(math.inf), Connection)
             self._reserve_after = 0.0
-        except (OSError, UnicodeError, KvorumError):
+        except OSError, UnicodeError, KvorumError:
             self._reserve_after = asyncio.get_running_loop().time() + SUSPECT_S if self.connections else 0.0
         finally:
             self._reserving = None

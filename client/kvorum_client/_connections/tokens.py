@@ -150,5 +150,5 @@ def is_private(transport: asyncio.BaseTransport) -> bool:
         return True
     try:
         return ipaddress.ip_address(str(peer[0]).partition("%")[0]).is_loopback
-    except (IndexError, TypeError, ValueError):
+    except IndexError, TypeError, ValueError:
         return False

@@ -126,7 +126,7 @@ def _zone(given: str | tzinfo) -> tzinfo:
 
     try:
         return ZoneInfo(given)
-    except (KeyError, ValueError, TypeError, OSError):
+    except KeyError, ValueError, TypeError, OSError:
         wanted, known = str(given).strip().lower().replace(" ", "_"), sorted({"UTC", *available_timezones()}, key=len)
         meant = [name for name in known if f"/{name.lower()}".endswith(f"/{wanted}")]
         advice = f"write it as {meant[0]!r}" if meant else "give a name such as 'UTC' or 'Europe/Oslo', or a tzinfo"

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
     from kvorum_client._nodes.topology import Topology
     from kvorum_client.results import NodeStatus
 
-_Addresses: TypeAlias = dict[int | None, str]
+type _Addresses = dict[int | None, str]
 """By node id."""
 
 

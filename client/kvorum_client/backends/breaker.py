@@ -10,7 +10,7 @@ import asyncio
 import logging
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.outage import Outage
 from kvorum_client.database import KvorumError, OutcomeUnknownError, UnavailableError
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from kvorum_client import KvorumClient
 
-T = TypeVar("T")
 
 OUTAGE: Final = (UnavailableError, OutcomeUnknownError)
 """Neither a conflict nor the quota: callers shall hear of those."""
@@ -44,7 +43,7 @@ class _Tripped:
 _probes: Final[dict[KvorumClient, _Tripped]] = {}
 
 
-async def guarded(client: KvorumClient, work: Coroutine[Any, Any, T], *, since: float = -math.inf) -> T:
+async def guarded[T](client: KvorumClient, work: Coroutine[Any, Any, T], *, since: float = -math.inf) -> T:
     """
     Await logic that uses a client; in an outage raise UnavailableError instead.
 

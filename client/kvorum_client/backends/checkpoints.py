@@ -22,7 +22,7 @@ import itertools
 import json
 import math
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
 
@@ -58,7 +58,7 @@ class Horizon(NamedTuple):
     until: float
 
 
-Horizons: TypeAlias = "dict[tuple[Values, str, str], Horizon]"
+type Horizons = dict[tuple[Values, str, str], Horizon]
 """By database, thread and namespace."""
 
 
@@ -75,7 +75,7 @@ class Record(NamedTuple):
         return {channel: ("channel", *key[1:3], channel, str(version)) for channel, version in versions.items()}
 
 
-_Choice: TypeAlias = "Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]"
+type _Choice = Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]
 """Which checkpoints stay, given all of some namespaces, the oldest first, and the keys of their values."""
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from kvorum_client._sharing.databases import (
     close_shared,
@@ -22,9 +22,8 @@ if TYPE_CHECKING:
 
 __all__ = ["Connection", "Source", "close_shared", "in_memory", "open_urls", "shared_database", "unisolated"]
 
-T = TypeVar("T")
 
-Source: TypeAlias = str | Database | AsyncDatabase | None
+type Source = str | Database | AsyncDatabase | None
 """A URL or an open database; None is the URL in KVORUM_URL."""
 
 
@@ -82,7 +81,7 @@ class Connection:
             known = self._values[path] = db, Values(db / path)
         return known[1]
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic for a blocking caller."""
         if (bridge := self._bridge) is None:
             work.close()
@@ -90,7 +89,7 @@ class Connection:
             raise TypeError(msg)
         return bridge.run(work)
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic for an async caller."""
         if (bridge := self._bridge) is None:
             return await work

@@ -7,7 +7,7 @@ import dataclasses
 import math
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._former import keep_former_paths
 from kvorum_client.backends import _flask_settings
@@ -32,7 +32,6 @@ __all__ = ["KvorumCache"]
 
 keep_former_paths()
 
-_T = TypeVar("_T")
 
 _NO_TIMEOUT: Final = (None, 0, -1)  # Redis's back end takes -1 for 0
 _PASSED: Final = -2
@@ -58,7 +57,7 @@ def _name(key: object) -> Name:
     return SessionName(name) if isinstance(key, str) and _SESSION.match(key) else name
 
 
-def _run_in_request(connection: Connection, work: Coroutine[Any, Any, _T]) -> _T:
+def _run_in_request[T](connection: Connection, work: Coroutine[Any, Any, T]) -> T:
     """A request waits for an outage only once."""
     if flask.has_request_context():
         work = guarded(connection.db.client, work, since=flask.g.get(_BEGAN_AT, -math.inf))

@@ -7,7 +7,7 @@ A URI is a URL of `connect`; write ``kvorum+`` before ``file:`` and ``memory:``,
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection
@@ -25,7 +25,6 @@ with extra("limits"):
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
-T = TypeVar("T")
 
 SCHEMES: Final = ("kvorum", "kvorums", "kvorum+file", "kvorum+memory", "kvorum+env")
 
@@ -49,13 +48,13 @@ class _Opened(TimestampedSlidingWindow):
     def _windows(self) -> Windows:
         return Windows(self._connection.db / "limits")
 
-    def _guarded(self, work: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    def _guarded[T](self, work: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         return guarded(self._connection.db.client, work)
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self._connection.run(self._guarded(work))
 
-    async def _arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def _arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await self._connection.arun(self._guarded(work))
 
     async def _answers(self) -> bool:

@@ -20,7 +20,7 @@ import itertools
 import math
 import secrets
 import struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._api.inspection import Inspector, Unchanged
 from kvorum_client.database import AsyncTransaction, QuotaExceededError, UnavailableError
@@ -31,9 +31,9 @@ if TYPE_CHECKING:
 
     from kvorum_client.database import AsyncDatabase
 
-Name: TypeAlias = tuple[Any, ...]
+type Name = tuple[Any, ...]
 """The key of a value. None begins with another one."""
-_Also: TypeAlias = "Callable[[AsyncTransaction], None] | None"
+type _Also = Callable[[AsyncTransaction], None] | None
 """Adds further writes to the commit of a value. It must not read."""
 
 CHUNK_BYTES: Final = 1_000_000

@@ -251,7 +251,7 @@ def lacks(hook: Hook) -> list[str]:
         return []
     try:
         found = resolve_name(hook.place)
-    except (ImportError, AttributeError):
+    except ImportError, AttributeError:
         return [hook.place]
     module = hook.place.partition(":")[0]
     if not _is_readable(found, package=module.partition(".")[0]):

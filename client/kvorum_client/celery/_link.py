@@ -6,7 +6,7 @@ import asyncio
 import functools
 import logging
 import shlex
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from celery.exceptions import SoftTimeLimitExceeded
 from kombu.exceptions import OperationalError
@@ -24,8 +24,7 @@ from kvorum_client.tuples import pack
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Iterable
 
-T = TypeVar("T")
-Part: TypeAlias = Literal["work", "acks"] | None
+type Part = Literal["work", "acks"] | None
 """Of the reserve of a full store. All that keeps a consumer going counts as acks."""
 log: Final = logging.getLogger("kvorum")
 
@@ -51,7 +50,7 @@ class Link:
         self.outage = Outage(self.client, "Celery's broker waits for kvorum: %s")
         self.has_answered = False
 
-    def run(self, work: Coroutine[Any, Any, T], *, on_loop: bool = False) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T], *, on_loop: bool = False) -> T:
         """Run a coroutine for kombu, which does not repeat a call after an OperationalError."""
         try:
             return (self.bridge.call if on_loop else self.bridge.run)(work)
@@ -61,7 +60,9 @@ class Link:
             doubt = "" if problem.outcome_known else " (the write may have taken effect)"
             raise OperationalError(f"kvorum: {problem}{doubt}") from problem  # noqa: EM102, TRY003
 
-    def call(self, body: Callable[[Store], Awaitable[T]], timeout_s: float | None = None, *, part: Part = "acks") -> T:
+    def call[T](
+        self, body: Callable[[Store], Awaitable[T]], timeout_s: float | None = None, *, part: Part = "acks"
+    ) -> T:
         """Run a transaction for kombu. A soft time limit does not fail a task that has returned."""
         while True:
             try:
@@ -70,7 +71,7 @@ class Link:
                 if not sends_successors():
                     raise
 
-    async def transact(
+    async def transact[T](
         self,
         body: Callable[[Store], Awaitable[T]],
         *,

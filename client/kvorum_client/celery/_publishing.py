@@ -9,7 +9,7 @@ import re
 import uuid
 from datetime import datetime
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from kombu.utils import json as kombu_json
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.celery._link import Link
 
-    Commit: TypeAlias = Callable[[Callable[[Store], Awaitable[None]]], None]
+    type Commit = Callable[[Callable[[Store], Awaitable[None]]], None]
 
 TEMPORARY_S: Final = 7 * 86400
 """How long the keys of a temporary queue last, unless it has ``expires``."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.celery.stored import Entry, Store, parts
 from kvorum_client.tuples import pack
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.database import AsyncDatabase
 
-T = TypeVar("T")
 
 COUNTERS: Final = ("kvorum.celery", "count")
 """The names of the queues follow this in keys. Temporary queues, such as those for replies, have no counters."""
@@ -59,7 +58,7 @@ class CeleryQueue:
             _, begin = space.range(names[-1])
         return names
 
-    async def _run(self, step: Callable[[Store], Awaitable[T]]) -> T:
+    async def _run[T](self, step: Callable[[Store], Awaitable[T]]) -> T:
         async def checked(tr: Transaction) -> T:
             await (store := Store(self._space, tr)).check_format()
             return await step(store)

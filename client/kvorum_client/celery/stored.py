@@ -101,7 +101,7 @@ def entry_of(place: tuple[Any, ...], value: bytes) -> Entry:
     try:
         fields: list[Any] = [kind(each) for kind, each in zip(kinds, json.loads(value), strict=True)]
         return Entry(place, *fields)
-    except (ValueError, TypeError, OverflowError, RecursionError):
+    except ValueError, TypeError, OverflowError, RecursionError:
         return Entry(place, uuid.uuid4().hex, why="its entry is unreadable")
 
 

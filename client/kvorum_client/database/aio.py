@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client._base.counters import CounterOverflowError, _CounterError
 from kvorum_client._base.interrupts import pass_on, sheltered
@@ -56,8 +56,6 @@ if TYPE_CHECKING:
     from kvorum_client.observer import Observer
 
 __all__ = ["AsyncDatabase", "AsyncTransaction", "connect_async", "open_database"]
-
-T = TypeVar("T")
 
 
 def connect_async(
@@ -319,7 +317,7 @@ class AsyncDatabase:
         limit: int | None = None,
         reverse: bool = False,
         max_age: Seconds | None = None,
-    ) -> AsyncGenerator[tuple[Any, Any], None]:
+    ) -> AsyncGenerator[tuple[Any, Any]]:
         """
         Iterate over the (key, value) pairs of the tuple keys that begin with ``start``, in key order.
 
@@ -350,7 +348,7 @@ class AsyncDatabase:
         prefix: Key = None,
         limit: int | None = None,
         reverse: bool = False,
-    ) -> AsyncGenerator[Any, None]:
+    ) -> AsyncGenerator[Any]:
         """Iterate over the keys that `items` selects, without fetching values."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         async for page in self.client.scan_key_pages(*span, limit=limit, reverse=reverse):
@@ -421,7 +419,7 @@ class AsyncDatabase:
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
-    async def run(self, body: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Seconds | None = None) -> T:  # noqa: ASYNC109 - a budget of many calls
+    async def run[T](self, body: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Seconds | None = None) -> T:  # noqa: ASYNC109 - a budget of many calls
         """
         Await ``body(tr)`` in a transaction, commit, and return its result. Retries on conflict.
 

@@ -6,7 +6,7 @@ import asyncio
 import inspect
 import os
 import sys
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client._base.counters import _CounterError
 from kvorum_client._base.inline import next_of
@@ -37,8 +37,6 @@ if TYPE_CHECKING:
     from kvorum_client.database.watches.changes import AsyncChanges
     from kvorum_client.observer import Observer
     from kvorum_client.subspace import Key
-
-T = TypeVar("T")
 
 
 def connect(url: str | None = None, *, codec: Codec | str | None = None, observer: Observer | None = None) -> Database:
@@ -91,7 +89,7 @@ class Database:
     def _thread(self) -> LoopThread:
         return self._first_thread.here()
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T]) -> T:
         return self._first_thread.here().run(work)
 
     def __enter__(self) -> Self:
@@ -306,7 +304,7 @@ class Database:
         for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
             yield from decode_keys(db.space, page, start)
 
-    def _steps(self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
+    def _steps[T](self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
         run = self._thread.run
         while (page := run(next_of(pages))) is not None:
             yield page
@@ -367,7 +365,7 @@ class Database:
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
-    def run(self, body: Callable[[Transaction], T], *, timeout: Seconds | None = None) -> T:
+    def run[T](self, body: Callable[[Transaction], T], *, timeout: Seconds | None = None) -> T:
         """
         Call ``body(tr)`` in a transaction, commit, and return its result. Retries on conflict.
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from kvorum_client._base.inline import here
 from kvorum_client.database.blocking import Database
@@ -19,9 +19,8 @@ if TYPE_CHECKING:
     from kvorum_client.database.locks.aio import AsyncLock
     from kvorum_client.database.opening.loop_thread import LoopThread
 
-T = TypeVar("T")
 
-_Errand: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseException | None]]]"
+type _Errand = tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseException | None]]]
 """A function for the caller's thread, and where its result or its exception goes."""
 
 _errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
@@ -44,19 +43,19 @@ class Bridge:
         """The background thread that runs kvorum's event loop in this process."""
         return self._blocking._thread  # noqa: SLF001 - of this package
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine that awaits no `handler`, and return its result. It runs in this thread where possible."""
         return self.thread.run(work)
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the background event loop, and return its result. An interrupt cancels the coroutine."""
         return self.thread.call(work)
 
-    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+    async def arun[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the background event loop, and await its result from any event loop."""
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.thread.loop))
 
-    def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+    def iterate[T](self, items: AsyncIterator[T]) -> Iterator[T]:
         """Return a blocking iterator over an async one, which runs on the background loop. Not usable after a fork."""
         thread = self.thread
 
@@ -72,7 +71,7 @@ class Bridge:
         """Wrap an `AsyncLock` as a blocking `Lock`."""
         return Lock(lock, self.thread)
 
-    def drive(self, work: Coroutine[Any, Any, T]) -> T:
+    def drive[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine that awaits a `handler`, and return its result. It must not await one inside `on_loop`."""
         thread = self.thread
         if thread.selector is not None:
@@ -94,7 +93,7 @@ class Bridge:
             raise raised
         return cast("T", result)
 
-    def handler(self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
+    def handler[T](self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
         """
         Wrap a blocking function for a coroutine to await.
 
@@ -124,7 +123,7 @@ class Bridge:
         return awaited
 
 
-async def _outcome(work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | None]:
+async def _outcome[T](work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | None]:
     """A task that ended with a handler's SystemExit would end its event loop."""
     try:
         return await work, None
@@ -132,7 +131,7 @@ async def _outcome(work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | N
         return None, problem
 
 
-async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], asyncio.Queue[_Errand | None]]:
+async def _begin[T](work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], asyncio.Queue[_Errand | None]]:
     errands: asyncio.Queue[_Errand | None] = asyncio.Queue()
     _errands.set(errands)
     task = asyncio.create_task(_outcome(work))
@@ -146,7 +145,7 @@ async def _cancel(task: asyncio.Task[Any]) -> None:
     await asyncio.wait((task,))
 
 
-async def _send(function: Callable[[], T]) -> T:
+async def _send[T](function: Callable[[], T]) -> T:
     answer: asyncio.Future[tuple[T, BaseException | None]] = asyncio.get_running_loop().create_future()
     _errands.get().put_nowait((function, answer))
     result, problem = await answer
@@ -155,6 +154,6 @@ async def _send(function: Callable[[], T]) -> T:
     return result
 
 
-def _answer(answer: asyncio.Future[T], outcome: T) -> None:
+def _answer[T](answer: asyncio.Future[T], outcome: T) -> None:
     if not answer.done():
         answer.set_result(outcome)

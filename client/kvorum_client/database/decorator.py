@@ -5,9 +5,8 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, overload
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client.database.aio import AsyncDatabase
 from kvorum_client.database.blocking import Database
 from kvorum_client.database.transactions.aio import AsyncTransaction
@@ -17,31 +16,27 @@ from kvorum_client.database.transactions.pending import joined_step
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-P = ParamSpec("P")
-S = TypeVar("S")
-T = TypeVar("T")
-
 
 @overload
-def transactional(  # type: ignore[overload-overlap]  # a method may have anything as its first argument
+def transactional[**P, T](  # type: ignore[overload-overlap]  # a method may have anything as its first argument
     function: Callable[Concatenate[AsyncTransaction, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[AsyncDatabase | AsyncTransaction, P], Coroutine[Any, Any, T]]: ...
 
 
 @overload
-def transactional(  # type: ignore[overload-overlap]
+def transactional[**P, T](  # type: ignore[overload-overlap]
     function: Callable[Concatenate[Transaction, P], T],
 ) -> Callable[Concatenate[Database | Transaction, P], T]: ...
 
 
 @overload
-def transactional(
+def transactional[S, **P, T](
     function: Callable[Concatenate[S, AsyncTransaction, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[S, AsyncDatabase | AsyncTransaction, P], Coroutine[Any, Any, T]]: ...
 
 
 @overload
-def transactional(
+def transactional[S, **P, T](
     function: Callable[Concatenate[S, Transaction, P], T],
 ) -> Callable[Concatenate[S, Database | Transaction, P], T]: ...
 
@@ -88,7 +83,7 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
         msg = f"{function.__qualname__} is a transaction: call it with a database or a transaction"
         raise TypeError(msg)
 
-    return awaited(called) if inspect.iscoroutinefunction(function) else called
+    return inspect.markcoroutinefunction(called) if inspect.iscoroutinefunction(function) else called
 
 
 def _run(

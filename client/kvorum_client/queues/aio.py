@@ -7,9 +7,8 @@ import inspect
 import math
 import os
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, cast
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
 from kvorum_client.database import AsyncTransaction, InvalidRequestError, QuotaExceededError, Subspace
@@ -27,8 +26,6 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.database import AsyncDatabase
     from kvorum_client.toolkit import Key, Seconds
-
-T = TypeVar("T")
 
 
 class AsyncQueue:
@@ -103,7 +100,7 @@ class AsyncQueue:
         """
         self._stop.set()
 
-    def _within(
+    def _within[T](
         self, tr: AsyncTransaction | None, name: str, step: Callable[[Transaction], Coroutine[Any, Any, T]]
     ) -> Coroutine[Any, Any, T]:
         """Do a step in the caller's transaction, which does not commit if ``await`` is forgotten; or in a new one."""
@@ -115,7 +112,7 @@ class AsyncQueue:
             raise ValueError(msg)
         return must_be_awaited(tr, f"queue.{name}", step(tr.client))
 
-    @awaited
+    @inspect.markcoroutinefunction
     def put(
         self,
         value: Any,
@@ -177,7 +174,7 @@ class AsyncQueue:
             if self._closed:
                 await self.close()
 
-    @awaited
+    @inspect.markcoroutinefunction
     def finish(self, job: Job, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """
         Acknowledge a job as done. With ``tr``, this commits together with that transaction's writes.
@@ -281,7 +278,7 @@ def must_take_two(handler: Callable[..., object]) -> None:
 def _duration(name: str, given: Seconds) -> float:
     try:
         seconds = timeout_of(given)
-    except (TypeError, InvalidRequestError):
+    except TypeError, InvalidRequestError:
         seconds = math.nan
     if seconds is None or not 0 <= seconds <= KEY_TTL[1]:
         msg = f"{name} must be seconds or a timedelta, from 0 to ten years, not {given!r}"

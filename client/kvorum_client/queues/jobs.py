@@ -12,7 +12,7 @@ import json
 import math
 from dataclasses import dataclass
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import BACKOFF_S_MAX, INLINE_BYTES, LAPSED, JobLostError
@@ -34,7 +34,7 @@ LEASE_S_MAX: Final = 3600.0
 """Each time that a job's worker is taken for dead, its next lease is so many times longer, up to this."""
 BLOCKED: Final = "or was blocked for longer than the queue's ttl, as by one long call into C: then raise ttl"
 
-Record: TypeAlias = dict[str, Any]
+type Record = dict[str, Any]
 
 
 @dataclass

@@ -107,7 +107,7 @@ class Taker:
                 if (job := await self._next()) is not None or monotonic() >= end:
                     return job
                 await self._idle(end)
-            except (JobLostError, HistoryGoneError):
+            except JobLostError, HistoryGoneError:
                 pass
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import traceback
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum_client._base import log_thread
 from kvorum_client._base.outage import Outage, outlasted
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from kvorum_client.queues.jobs import Claim, Job, Jobs
     from kvorum_client.queues.taker import Taker
 
-Handler: TypeAlias = "Callable[[AsyncTransaction, Job], Awaitable[object]]"
+type Handler = Callable[[AsyncTransaction, Job], Awaitable[object]]
 
 _WAITS: Final = "queue %r: job %s waits for the cluster, and goes back only if this worker ends: %s"
 

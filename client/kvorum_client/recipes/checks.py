@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-import sys
+from annotationlib import Format
 from types import FunctionType, MethodType
 from typing import Any
 
@@ -19,13 +19,9 @@ def must_be(given: object, kind: type, rule: str) -> None:
 
 
 def signature(function: Any, *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Like `inspect.signature`, which since Python 3.14 evaluates annotations; they may name what is not imported."""
-    if sys.version_info >= (3, 14):
-        from annotationlib import Format  # noqa: PLC0415 - new in 3.14
-
-        bare = _without_annotations(function, follow_wrapped=follow_wrapped)
-        return inspect.signature(bare, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
-    return inspect.signature(function, follow_wrapped=follow_wrapped)
+    """Like `inspect.signature`, but it evaluates no annotations: they may name what is not imported."""
+    bare = _without_annotations(function, follow_wrapped=follow_wrapped)
+    return inspect.signature(bare, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
 
 
 def _without_annotations(given: Any, *, follow_wrapped: bool) -> Any:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import os
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
 from kvorum_client import WatchRange
-from kvorum_client._base.awaited import awaited
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
 from kvorum_client.database import AsyncLock, KvorumError
@@ -112,7 +112,7 @@ class AsyncElection:
         return bool(lock.token) and not lock.lost and self._process == os.getpid()
 
     @contextlib.asynccontextmanager
-    async def leading(self, value: Any, *, timeout: Seconds | None = None) -> AsyncGenerator[Self, None]:  # noqa: ASYNC109 - as of a lock
+    async def leading(self, value: Any, *, timeout: Seconds | None = None) -> AsyncGenerator[Self]:  # noqa: ASYNC109 - as of a lock
         """
         Campaign, run the ``async with`` block as the leader, and resign at its end.
 
@@ -136,7 +136,7 @@ class AsyncElection:
         with self._step_down() as lock:
             await lock.release()
 
-    @awaited
+    @inspect.markcoroutinefunction
     def confirm(self, tr: AsyncTransaction) -> Coroutine[Any, Any, None]:
         """Make a transaction commit only if this candidate is the leader. Raises LeaseLostError if it is not."""
         return self._candidacy.confirm(tr)
@@ -171,7 +171,7 @@ class AsyncElection:
             pass_on(error)
             return Leader(value, token)
 
-    async def observe(self) -> AsyncGenerator[Leader | None, None]:
+    async def observe(self) -> AsyncGenerator[Leader | None]:
         """Yield the current leader or None, and then each change in order. Once started, it waits out outages."""
         outage = Outage(self._db.client, "the observer of election %s waits for the cluster: %s", repr(self._name))
         told: object = ()
@@ -187,7 +187,7 @@ class AsyncElection:
                     raise
                 await asyncio.sleep(outage.pause_s(problem))
 
-    async def _heads(self) -> AsyncGenerator[tuple[int, bytes] | None, None]:
+    async def _heads(self) -> AsyncGenerator[tuple[int, bytes] | None]:
         """The first place, now and after each commit; ends if the queue has to be read again."""
 
         async def read(tr: ClientTransaction) -> tuple[dict[bytes, bytes], int]:

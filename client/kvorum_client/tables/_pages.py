@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import hashlib
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError
@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.results import KeyValue
 
-R = TypeVar("R")
 
 LIMIT_MAX: Final = 10_000
 _CURSOR_CHARACTERS_MAX: Final = 13_000
@@ -23,7 +22,7 @@ _CHECK_BYTES: Final = 9
 
 
 @dataclass(frozen=True)
-class Page(Generic[R]):
+class Page[R]:
     """Some records in order, all from one snapshot."""
 
     items: list[R]

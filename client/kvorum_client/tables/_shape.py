@@ -8,8 +8,8 @@ import json
 from contextlib import suppress
 from datetime import date, datetime
 from enum import EnumType
-from types import NoneType, UnionType
-from typing import TYPE_CHECKING, Annotated, Any, Final, Generic, Literal, NewType, TypeVar, Union, get_args, get_origin
+from types import NoneType
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NewType, TypeAliasType, Union, get_args, get_origin
 
 import pydantic
 from pydantic import VERSION, TypeAdapter, ValidationError
@@ -28,7 +28,6 @@ if tuple(map(int, VERSION.split(".")[:2])) < (2, 12):
     _TOO_OLD = f"found {VERSION}"
     raise ImportError(_TOO_OLD)
 
-R = TypeVar("R")
 
 _ANY: Final[TypeAdapter[Any]] = TypeAdapter(Any, config={"ser_json_inf_nan": "constants"})
 _BYTES: Final = "$bytes"
@@ -41,7 +40,7 @@ _STANDS_FOR: Final[dict[Any, type]] = {
 """The annotations of pydantic that are classes, but not those of their values."""
 
 
-class Shape(Generic[R]):
+class Shape[R]:
     """A dataclass or a pydantic model. Fields are stored under their names, whatever their aliases are."""
 
     def __init__(self, cls: type[R]) -> None:
@@ -166,9 +165,11 @@ def _wrapped(annotation: Any) -> Sequence[Any]:
         return [*map(type, arguments)]
     if isinstance(annotation, NewType):
         return [annotation.__supertype__]
+    if isinstance(annotation, TypeAliasType):
+        return [annotation.__value__]
     if isinstance(annotation, EnumType):
         return [type(member.value) for member in annotation.__members__.values()]  # type: ignore[var-annotated]
-    return arguments if origin in (Union, UnionType) else []
+    return arguments if origin is Union else []
 
 
 def _kind(cls: Any) -> int | None:

@@ -5,11 +5,11 @@
 from __future__ import annotations
 
 import copy
+import inspect
 from enum import Enum
-from typing import TYPE_CHECKING, Any, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import key_pages
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, transactional
@@ -26,14 +26,13 @@ if TYPE_CHECKING:
 
     from kvorum_client.toolkit import Seconds
 
-R = TypeVar("R")
 
-RecordKey: TypeAlias = str | int | UUID
-Change: TypeAlias = "Callable[[dict[str, Any]], dict[str, Any]]"
-_Source: TypeAlias = AsyncDatabase | AsyncTransaction
+RecordKey = str | int | UUID
+type Change = Callable[[dict[str, Any]], dict[str, Any]]
+_Source = AsyncDatabase | AsyncTransaction
 
 
-class AsyncTable(Generic[R]):
+class AsyncTable[R]:
     """
     Typed records with indexes, for asyncio. This is `Table` with calls to await; the arguments are the same.
 
@@ -72,24 +71,24 @@ class AsyncTable(Generic[R]):
             if not stored.indexes[spec.name].filled:
                 await self._fill(db, place, spec.name)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def put(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
         """Store a record, in place of the one with its key. See `Table.put`."""
         row = self._shape.row(record)
         key = self._packed(getattr(record, self._key))
         return self._put(_source(db), key, row, None if ttl is None else ttl_of(ttl))
 
-    @awaited
+    @inspect.markcoroutinefunction
     def get(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, R | None]:
         """Return the record with this key, or None."""
         return self._get(_source(db), self._packed(key))
 
-    @awaited
+    @inspect.markcoroutinefunction
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
         """Delete the record with this key, and return whether it existed."""
         return self._delete(_source(db), self._packed(key))
 
-    @awaited
+    @inspect.markcoroutinefunction
     def page(
         self,
         db: _Source,
@@ -208,13 +207,13 @@ class AsyncTable(Generic[R]):
         return packed
 
 
-class AsyncIndex(Generic[R]):
+class AsyncIndex[R]:
     """An index of an `AsyncTable`. This is `Index` with calls to await."""
 
     def __init__(self, table: AsyncTable[R], spec: Spec, kinds: list[set[int | None]]) -> None:
         self._table, self._spec, self._kinds = table, spec, kinds
 
-    @awaited
+    @inspect.markcoroutinefunction
     def get(self, db: _Source, *values: object) -> Coroutine[Any, Any, R | None]:
         """Return the record that has these values in a unique index, or None."""
         if not self._spec.unique or len(values) != len(self._kinds):
@@ -222,7 +221,7 @@ class AsyncIndex(Generic[R]):
             raise TypeError(msg)
         return self._get(_source(db), self._span(db, values, None, None).stem)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def page(
         self,
         db: _Source,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client.database import Database, Transaction
 from kvorum_client.tables.aio import AsyncTable
@@ -15,11 +15,8 @@ if TYPE_CHECKING:
     from kvorum_client.tables.aio import AsyncIndex, Change, RecordKey
     from kvorum_client.toolkit import Seconds
 
-R = TypeVar("R")
-T = TypeVar("T")
 
-
-class Table(Generic[R]):
+class Table[R]:
     """
     Typed records with indexes that always match them. It needs the extra ``tables``.
 
@@ -118,7 +115,7 @@ class Table(Generic[R]):
         _run(db, lambda twin: self._logic.rewrite(twin, name, change))
 
 
-class Index(Generic[R]):
+class Index[R]:
     """An index of a `Table`. Until ``prepare`` has filled it, its reads raise `NotPreparedError`."""
 
     def __init__(self, logic: AsyncIndex[R]) -> None:
@@ -164,7 +161,7 @@ class Index(Generic[R]):
         return _run(db, self._logic.drop)
 
 
-def _run(db: object, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+def _run[T](db: object, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
     """Run ``call`` with the async twin of a database or a transaction."""
     if isinstance(db, Transaction):
         return db._run_step(call)  # noqa: SLF001 - of this package

@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, Final, NamedTuple, Self, TypeVar
+from typing import Any, Final, NamedTuple, Self
 
 from celery import Celery
 from celery.canvas import Signature, chord
@@ -17,8 +17,6 @@ from celery.result import AsyncResult
 from bench import machine
 from bench.clusters import BenchError
 from kvorum.testing import Process
-
-T = TypeVar("T")
 
 POOLS: Final = ("prefork", "solo", "threads", "gevent")
 WAIT_S: Final = 60.0
@@ -88,7 +86,7 @@ class Site:
         """The beginnings of a task."""
         return self.notes("begin").get(name, [])
 
-    def wait(self, look: Callable[[], T], what: str, timeout_s: float = WAIT_S) -> T:
+    def wait[T](self, look: Callable[[], T], what: str, timeout_s: float = WAIT_S) -> T:
         """The first result of `look` that is true."""
         deadline = time.monotonic() + timeout_s
         while not (found := look()):

@@ -104,7 +104,7 @@ def _host(pipe: Connection, url: str, network: tuple[Any, ...], code: Code, numb
                 go.set()
             else:
                 pipe.send(notes.pop(asked, []))
-        except (EOFError, OSError):
+        except EOFError, OSError:
             os._exit(0)
 
     logging.disable(logging.WARNING)

@@ -3,15 +3,12 @@
 import itertools
 import statistics
 from collections.abc import Callable, Iterable
-from typing import Generic, TypeVar
 
 from bench.clusters import BenchError
 from bench.runner import Ratio
 
-T = TypeVar("T")
 
-
-class Turns(Generic[T]):
+class Turns[T]:
     """Runs the trials, and measures a base rate before and after each. A trial is given the latest base rate."""
 
     def __init__(self, measure_base: Callable[[], float], trials: Iterable[Callable[[float], T]]) -> None:

@@ -15,7 +15,7 @@ from contextlib import contextmanager
 from dataclasses import asdict
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from bench.clusters import Etcd, Kvorum
 from bench.large_store import verdicts
@@ -25,8 +25,6 @@ from bench.large_store.sites import ETCD_FLAGS, ETCD_VALUE_BYTES_MAX, EtcdSite, 
 from bench.large_store.verdicts import Rows
 from bench.load.against import unpack
 from bench.runner import Harness, Parser, alternate
-
-AnySite = TypeVar("AnySite", bound=Site)
 
 STORES: Final = ("0.6:300", "1:4000000")
 """A tenth of each has more than 64 MiB of files. A smaller store sweeps itself, so `reclaim` only compacts."""
@@ -76,7 +74,7 @@ def scratch(harness: Harness) -> Iterator[tuple[Path, Path]]:
         yield Path(data), Path(backups).absolute()
 
 
-def do_chores(
+def do_chores[AnySite: Site](
     harness: Harness, site: AnySite, store: Store, chores: Mapping[str, Callable[[AnySite, Timed], None]]
 ) -> Rows:
     """Start and fill the nodes, and print each row at once. The load is among the results only if it fails."""

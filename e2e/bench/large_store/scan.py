@@ -77,7 +77,7 @@ def filled_cluster(folder: Path, keys: int, interval_s: int) -> Iterator[Kvorum]
         yield cluster
 
 
-def write(harness: Harness, cluster: Kvorum) -> Generator[tuple[Window, dict], None, None]:
+def write(harness: Harness, cluster: Kvorum) -> Generator[tuple[Window, dict]]:
     """Each window of the load, and the scan's status at the window's end."""
     options = harness.options
     windows = harness.generator.windows(

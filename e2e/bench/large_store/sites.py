@@ -54,7 +54,7 @@ class Store(NamedTuple):
         """For a quick load."""
         return max(1, min(COMMIT_ROWS_MAX, COMMIT_BYTES // self.value_bytes))
 
-    def tenth(self) -> "Store":
+    def tenth(self) -> Store:
         """A tenth as many values of the same size."""
         return Store(max(1, self.rows // 10), self.value_bytes)
 

@@ -58,7 +58,7 @@ class FakeServer:
                 for at in range(0, len(reply), self.chunk):
                     writer.write(reply[at : at + self.chunk])
                     await writer.drain()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()
@@ -269,7 +269,7 @@ class WatchedServer(FakeServer):
             pump = asyncio.create_task(self._pump(reader, joined))
             await super().serve(joined, writer)
             await pump
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass
         finally:
             writer.close()

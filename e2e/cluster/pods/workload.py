@@ -25,7 +25,7 @@ import sys
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import (
     ConflictError,
@@ -41,7 +41,6 @@ if TYPE_CHECKING:
 
     from kvorum_client import Transaction
 
-T = TypeVar("T")
 
 REGISTER_KEYS: Final = 24
 ACCOUNTS: Final = 5
@@ -134,14 +133,14 @@ class Writers:
             except TimeoutError:
                 continue
 
-    async def _call(self, what: str, work: Awaitable[T]) -> tuple[str, T | None]:
+    async def _call[T](self, what: str, work: Awaitable[T]) -> tuple[str, T | None]:
         """Await one call, count how it ended, and say so."""
         totals = self.totals
         totals.attempted += 1
         started = time.monotonic()
         try:
             result = await work
-        except (ConflictError, TransactionTooOldError):
+        except ConflictError, TransactionTooOldError:
             totals.conflicts += 1
             return "conflict", None
         except KvorumError as problem:

@@ -271,7 +271,7 @@ def _refusal(http: str, status: int, body: bytes) -> AdminError:
     try:
         document = json.loads(body)
         return AdminError(f"{document['error']} ({http}: {document['code']})", str(document["code"]))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         if status == 404:
             return AdminError(f"{http} does not know this request; it runs an older release, or is no kvorum node")
         if status == HTTPS_ONLY:

@@ -71,7 +71,7 @@ def probe(path: Path, question: str) -> str | None:
     """Why the archiver is not ``ready``, or not ``alive``; None if it is."""
     try:
         found = json.loads(path.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return f"no archiver has written {path} yet"
     if not 0 <= monotonic() - found["written_s"] < SILENT_S:
         return f"the archiver no longer writes {path}"

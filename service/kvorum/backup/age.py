@@ -80,13 +80,13 @@ def read_identities(paths: Iterable[Path]) -> list[object]:
     return identities
 
 
-def encrypted(pieces: Iterator[bytes], recipients: Sequence[object]) -> Generator[bytes, None, None]:
+def encrypted(pieces: Iterator[bytes], recipients: Sequence[object]) -> Generator[bytes]:
     """The stream, for each of the recipients to open."""
     pyrage = _pyrage()
     yield from _through(lambda source, sink: pyrage.encrypt_io(source, sink, list(recipients)), pieces)
 
 
-def decrypted(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes, None, None]:
+def decrypted(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes]:
     """The plain stream; each piece is authenticated before it is yielded."""
     if not identities:
         message = "it is encrypted: give the file with its secret key (--identity, [restore] identity_file)"
@@ -102,7 +102,7 @@ def decrypted(pieces: Iterator[bytes], identities: Sequence[object]) -> Generato
         raise SnapshotFileError(message) from problem
 
 
-def _through(copy: Callable[[Any, Any], None], pieces: Iterator[bytes]) -> Generator[bytes, None, None]:
+def _through(copy: Callable[[Any, Any], None], pieces: Iterator[bytes]) -> Generator[bytes]:
     """
     Yield what ``copy`` writes to its second file while it reads the pieces from its first.
 

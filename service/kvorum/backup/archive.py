@@ -197,7 +197,7 @@ class History:
 
     def batches(
         self, after: int, up_to: int, identities: Sequence[object] = (), crc: int = 0
-    ) -> Generator[list[Entry], None, None]:
+    ) -> Generator[list[Entry]]:
         """
         Each entry above ``after``, up to and including ``up_to``, once and in order; a piece at a time, verified.
 

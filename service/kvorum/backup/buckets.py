@@ -11,7 +11,7 @@ from datetime import timedelta
 from functools import partial
 from itertools import chain
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import obstore
 from obstore.exceptions import BaseError, PermissionDeniedError, PreconditionError
@@ -25,7 +25,6 @@ from kvorum.backup.upload import Upload
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 
-T = TypeVar("T")
 
 PART_BYTES: Final = 16 << 20
 """S3 takes 10,000 parts, so a backup may have 156 GiB."""
@@ -164,7 +163,7 @@ class Bucket:
                 raise
         return None
 
-    def read(self, name: str) -> Generator[bytes, None, None]:
+    def read(self, name: str) -> Generator[bytes]:
         """See `Folder`. After a break it goes on where it was, unless the object was replaced."""
         offset, size, patience = 0, None, _Patience()
         options: Any = {}
@@ -301,7 +300,7 @@ class Bucket:
     def prune(self) -> None:
         """See `Folder`. A prefix is gone with its last object."""
 
-    def _ask(self, request: Callable[[], T]) -> T:
+    def _ask[T](self, request: Callable[[], T]) -> T:
         patience = _Patience()
         while True:
             try:

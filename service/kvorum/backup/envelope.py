@@ -17,14 +17,14 @@ if TYPE_CHECKING:
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 
 
-def sealed(chunks: Iterable[bytes], recipients: Sequence[object], level: int = 3) -> Generator[bytes, None, None]:
+def sealed(chunks: Iterable[bytes], recipients: Sequence[object], level: int = 3) -> Generator[bytes]:
     """The snapshot, compressed, and encrypted if there are recipients."""
     require("zstandard", "compression")
     compressed = _compressed(chunks, level)
     return age.encrypted(compressed, recipients) if recipients else compressed
 
 
-def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes, None, None]:
+def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes]:
     """The snapshot, without the layers that it has."""
     file = as_file(pieces)
     head = file.read(len(age.MAGIC))
@@ -38,7 +38,7 @@ def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[b
         yield from pieces
 
 
-def _compressed(chunks: Iterable[bytes], level: int) -> Generator[bytes, None, None]:
+def _compressed(chunks: Iterable[bytes], level: int) -> Generator[bytes]:
     import zstandard  # noqa: PLC0415 - an extra
 
     compressor = zstandard.ZstdCompressor(level, write_checksum=True).compressobj()

@@ -41,7 +41,7 @@ class Folder(Protocol):
     def size(self, name: str) -> int | None:
         """None if there is nothing of this name."""
 
-    def read(self, name: str) -> Generator[bytes, None, None]:
+    def read(self, name: str) -> Generator[bytes]:
         """The content, in pieces."""
 
     def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
@@ -112,7 +112,7 @@ class Directory:
                 return (self.path / name).stat().st_size
         return None
 
-    def read(self, name: str) -> Generator[bytes, None, None]:
+    def read(self, name: str) -> Generator[bytes]:
         """See `Folder`."""
         with self._failing(name, "read"), (self.path / name).open("rb") as file:
             yield from as_pieces(file)

@@ -73,7 +73,7 @@ class Backup:
         """Known once it was read to its end."""
         self._read, self._identities = read, identities
 
-    def chunks(self, advanced: Callable[[int], None] = lambda _: None) -> Generator[bytes, None, None]:
+    def chunks(self, advanced: Callable[[int], None] = lambda _: None) -> Generator[bytes]:
         """
         The chunks of the snapshot, each verified. Only a reader who exhausts them knows that the backup is whole.
 
@@ -91,7 +91,7 @@ class Backup:
         ):
             yield from self._chunks(advanced)
 
-    def _chunks(self, advanced: Callable[[int], None]) -> Generator[bytes, None, None]:
+    def _chunks(self, advanced: Callable[[int], None]) -> Generator[bytes]:
         check, head = FileCheck(), b""
         try:
             with closing(opened(self._counted(advanced), self._identities)) as plain:

@@ -57,7 +57,7 @@ class Tail:
         if any(each.first <= index for each in near):
             try:
                 [entry] = history.entries(index - 1, index, self.identities)
-            except (ArchiveError, WrongKeyError):
+            except ArchiveError, WrongKeyError:
                 if self.version == index:  # nothing is replayed
                     return 0
                 raise

@@ -6,13 +6,11 @@ import threading
 from collections import deque
 from concurrent.futures import Future, wait
 from functools import partial
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable
 
-T = TypeVar("T")
-R = TypeVar("R")
 
 AHEAD: Final = 16
 AHEAD_BYTES: Final = 16 << 20
@@ -20,7 +18,7 @@ _END_S: Final = 2.0
 """For requests that nobody needs any more: obstore aborts a process that ends while one of them returns."""
 
 
-def in_thread(call: Callable[[], R]) -> Future[R]:
+def in_thread[R](call: Callable[[], R]) -> Future[R]:
     """Begin the call."""
     outcome: Future[R] = Future()
     outcome.set_running_or_notify_cancel()
@@ -35,9 +33,9 @@ def in_thread(call: Callable[[], R]) -> Future[R]:
     return outcome
 
 
-def ahead(
+def ahead[T, R](
     call: Callable[[T], R], items: Iterable[T], size: Callable[[T], int] = lambda _: 0
-) -> Generator[tuple[T, Future[R]], None, None]:
+) -> Generator[tuple[T, Future[R]]]:
     """Each item with its call, in order. The more of them were taken, the more calls are begun in advance."""
     begun: deque[tuple[T, Future[R]]] = deque()
     taken = 0

@@ -28,7 +28,7 @@ def main() -> None:
         _go_on_without(problem)
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
-    except RuntimeError as problem:  # Python 3.11 wraps an interrupt that hits the making of a class, or a lock
+    except RuntimeError as problem:  # `threading` raises it if an interrupt hits the wait for a lock
         if not isinstance(problem.__context__, KeyboardInterrupt):
             raise
         raise SystemExit(ExitCode.INTERRUPTED) from None

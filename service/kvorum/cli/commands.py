@@ -127,7 +127,8 @@ class _Commands(Group):
     """Lists commands without loading them, and loads the one that is called."""
 
     def __init__(self, **settings: Any) -> None:
-        super().__init__(**settings | {"commands": _OnDemand()})
+        settings["commands"] = _OnDemand()
+        super().__init__(**settings)
 
     def list_commands(self, ctx: Any) -> list[str]:  # noqa: ARG002 - typer passes it
         return [*_ROWS]

@@ -10,7 +10,7 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -37,7 +37,6 @@ if TYPE_CHECKING:
     from kvorum.backup.source import Backup
     from kvorum_client.database import AsyncDatabase
 
-T = TypeVar("T")
 
 FromBackup = Annotated[
     str | None,
@@ -114,7 +113,7 @@ def export(
         work.from_url(target, version, changes_since)
 
 
-def _steps(runner: asyncio.Runner, items: AsyncIterator[T]) -> Iterator[T]:
+def _steps[T](runner: asyncio.Runner, items: AsyncIterator[T]) -> Iterator[T]:
     async def following() -> T | None:
         return await anext(items, None)
 

@@ -178,7 +178,7 @@ def _meanwhile(runner: asyncio.Runner, commit: Coroutine[object, None, None]) ->
             done = thread.submit(loop.run_until_complete, task)
             try:
                 yield
-            except (Exception, SystemExit):
+            except Exception, SystemExit:
                 done.result()
                 raise
             done.result()

@@ -187,7 +187,7 @@ class _Run:
         assert self._group is not None
         try:
             os.killpg(self._group, number)
-        except (ProcessLookupError, PermissionError):
+        except ProcessLookupError, PermissionError:
             return False
         return True
 

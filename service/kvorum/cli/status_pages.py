@@ -52,7 +52,7 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
                 return connection, page
         except OSError as problem:
             problems.append(f"{http}: {connection.refusal(problem) or problem.strerror or problem}")
-        except (HTTPException, ValueError, KeyError, TypeError):
+        except HTTPException, ValueError, KeyError, TypeError:
             problems.append(f"{http} is no kvorum node")
         connection.close()
     raise AdminError("; ".join(problems) or "its HTTP port is not known")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.admin.client import HTTP_HINT, AdminError
 from kvorum.cli._minority import Minority
@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from kvorum.status.advice import Options
     from kvorum.status.page import Page
 
-T = TypeVar("T")
 
 LEAD_S: Final = 0.5
 """Under load, the common index is chosen this far ahead, so that every node is asked before it reaches it."""
@@ -146,7 +145,7 @@ def _by_node(hashes: Mapping[str, str], pages: Mapping[str, Page]) -> dict[int, 
     return {pages[endpoint]["node_id"]: state_hash for endpoint, state_hash in hashes.items()}
 
 
-def _sort_out(
+def _sort_out[T](
     nodes: Sequence[Node], answers: Sequence[T | AdminError], not_asked: dict[str, AdminError]
 ) -> tuple[list[Node], dict[str, T]]:
     """The nodes that have answered, and their answers by endpoint. The others are added to ``not_asked``."""

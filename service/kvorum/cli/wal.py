@@ -178,8 +178,8 @@ def _print(description: LogDescription) -> None:
         for index, configuration in recovered.configurations:
             members = ", ".join(f"{member.node_id} at {member.client_endpoint}" for member in configuration.members)
             terminal.print(f"configuration of index {index}: {members}", markup=False)
-        for note in recovered.notes:
-            terminal.print(note, markup=False)
+        for line in recovered.notes:
+            terminal.print(line, markup=False)
     if description.error:
         terminal.print("[red]a node would refuse to start here:[/red]")
         terminal.print(description.error, markup=False)

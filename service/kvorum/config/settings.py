@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from datetime import datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal, TypeAlias, cast
+from typing import TYPE_CHECKING, Annotated, Literal, cast
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
@@ -28,8 +28,8 @@ from kvorum_idl.text import BOOLEANS
 
 if TYPE_CHECKING:
     # Type checkers cannot read the registries.
-    AlgorithmName: TypeAlias = str
-    EngineName: TypeAlias = str
+    type AlgorithmName = str
+    type EngineName = str
 else:
     AlgorithmName = Literal[(*ALGORITHMS, "mock")]
     """``mock`` is an engine of the predecessor, taken as the default one."""

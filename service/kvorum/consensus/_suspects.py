@@ -11,7 +11,7 @@ A suspect is not told to stop voting. If all volumes were reverted, the suspects
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kvorum.consensus.base.frames import Position
 from kvorum.core.machine import SuspectsChanged
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Incarnation, NodeId, Term
 
-Directory: TypeAlias = "tuple[NodeId, Incarnation]"
+type Directory = tuple[NodeId, Incarnation]
 
 
 class Suspects:

@@ -71,7 +71,7 @@ class ClusterViews:
             return self._public
         try:
             await self._source.session(visitor)
-        except (RefusedError, KvorumError):
+        except RefusedError, KvorumError:
             return self._public
         view = self._views.pop(visitor) if visitor in self._views else ClusterView(self._source, visitor)
         self._views[visitor] = view

@@ -159,7 +159,7 @@ def readable() -> Iterator[None]:
     """Anybody who may write can put other keys where a queue is."""
     try:
         yield
-    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
+    except ValueError, LookupError, TypeError, AttributeError, RecursionError:
         invalid("This queue holds a key that no queue has written.")
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
+from typing import TYPE_CHECKING, Any, NoReturn, cast
 
 from kvorum.console._sessions import HIDDEN, Discreet
 from kvorum.console.source import RefusedError
@@ -11,8 +11,6 @@ from kvorum_client.tables._stored import is_definition, possible_definitions
 
 if TYPE_CHECKING:
     from kvorum.console.source import Session, Source, Span, Visitor
-
-T = TypeVar("T")
 
 
 def invalid(text: str) -> NoReturn:
@@ -30,7 +28,7 @@ class Question:
         self.family = self.text("family") or None
         self.inspector = Discreet(self.client, self.family)
 
-    def get(self, name: str, kind: type[T]) -> T:
+    def get[T](self, name: str, kind: type[T]) -> T:
         """An argument; one that is missing is empty, zero or false."""
         found = self._arguments.get(name)
         if found is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from kvorum.core.limits import KEY_BYTES_MAX
 
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
 
-Span: TypeAlias = tuple[bytes, bytes]
+type Span = tuple[bytes, bytes]
 """The first key of a range, and the key after it."""
 
 END: Final = b"\xff" * (KEY_BYTES_MAX + 1)

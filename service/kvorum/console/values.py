@@ -80,7 +80,7 @@ def cbor_as_json(value: bytes, cbor: Codec | None) -> str | None:
         return None
     try:
         return json.dumps(jsonable(cbor.decode(value)), ensure_ascii=False, separators=(",", ":"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

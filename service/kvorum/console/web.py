@@ -144,7 +144,7 @@ async def _arguments(request: web.Request) -> dict[str, Any]:
     try:
         async with asyncio.timeout(BODY_S):
             found = json.loads(await request.read())
-    except (ValueError, RecursionError, OSError):
+    except ValueError, RecursionError, OSError:
         found = None
     if not isinstance(found, dict):
         raise RefusedError("invalid", "A request must be a JSON object.")

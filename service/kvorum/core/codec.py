@@ -431,7 +431,7 @@ def operation_flaw(data: bytes, offset: int) -> str | None:
             end = at + 4 + _unpack_u32(data, at)[0]
             return None if end <= len(data) else f"its key ends at byte {end} of {len(data)}"
         operation = decode_operation(data, offset)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         return f"it is cut short at byte {len(data)}"
     except LocalError as error:
         return str(error)

@@ -15,7 +15,7 @@ take four times as long to create.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -176,7 +176,7 @@ class SnapshotInstalled:
     """Time of the entry at ``index``: entries after it never get an earlier one."""
 
 
-Event: TypeAlias = (
+type Event = (
     Ticked
     | Received
     | Proposed
@@ -272,7 +272,7 @@ class Remind:
     after_s: float
 
 
-Effect: TypeAlias = Persist | Send | Apply | ServeReads | DropReads | LeadershipChanged | SendSnapshot | Remind
+type Effect = Persist | Send | Apply | ServeReads | DropReads | LeadershipChanged | SendSnapshot | Remind
 
 
 class Machine(Protocol):

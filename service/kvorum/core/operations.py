@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import heapq
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Sequence
@@ -212,7 +212,7 @@ class AtomicCommit(NamedTuple):
         return any(mutation.kind == MutationKind.CLEAR_RANGE for mutation in self.mutations)
 
 
-WriteOperation: TypeAlias = Mutation | AtomicCommit | GrantLease | RevokeLease | AccessChange | Fence
+type WriteOperation = Mutation | AtomicCommit | GrantLease | RevokeLease | AccessChange | Fence
 
 
 class Applied(NamedTuple):

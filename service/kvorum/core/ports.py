@@ -385,7 +385,7 @@ class PeerLinks(Protocol):
         """Who the peers are from now on: new ones are dialled, links to others are closed. May be called any time."""
         ...
 
-    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes, None]:
+    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes]:
         """
         Ask a peer for a stream over a connection of its own; the peer's `PeerHandler.serve_stream` answers.
 

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Generator
 
-T = TypeVar("T")
 
-
-def finished(steps: Generator[None, None, T]) -> T:
+def finished[T](steps: Generator[None, None, T]) -> T:
     """Do all of it now."""
     try:
         while True:

@@ -22,7 +22,7 @@ import traceback
 import weakref
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol, cast
 
 import structlog
 import uvloop
@@ -45,8 +45,6 @@ if TYPE_CHECKING:
 
     from structlog.typing import EventDict
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
 NODE: Final = "node_0"
 """The data directory, inside the one that a URL names."""
@@ -102,7 +100,7 @@ def _from_environment() -> tuple[Cluster, Expiry, Mvcc]:
 class _Executor(ThreadPoolExecutor):
     """Python takes no more work for threads once the main one has ended, but the node may have to flush or stop."""
 
-    def submit(self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
         try:
             return super().submit(work, *arguments, **options)
         except RuntimeError:

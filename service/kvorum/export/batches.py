@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import pickle
 import tempfile
-from typing import IO, TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import IO, TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -19,7 +19,7 @@ COMMIT_BYTES: Final = 512 * 1024
 SPOOL_BYTES_MAX: Final = 256 * 1024 * 1024
 """The temporary directory may lie in memory, or count against the limits of a pod."""
 
-Line: TypeAlias = tuple[int, bytes, bytes, float | None, str | None, float | None, bool]
+type Line = tuple[int, bytes, bytes, float | None, str | None, float | None, bool]
 """Its number, the three fields of its `Row`, and the `family`, `time_s` and `has_changes` of the `Reader` there."""
 
 

@@ -112,7 +112,7 @@ def _as_json(value: bytes) -> bytes | None:
         decoded = _JSON.decode(value)
         shown = b"%d" % decoded if type(decoded) is int else value
         return shown if _JSON.encode(decoded) == value and _fits_doubles(shown) else None
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return None
 
 
@@ -317,5 +317,5 @@ def _row(fields: dict[str, Any], codec: Codec) -> Row:
 def _decoded(name: str, text: Any) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         _refuse(f"{name} is not base64")

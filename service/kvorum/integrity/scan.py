@@ -85,7 +85,7 @@ class Scan:
         self._logger = logger
         try:
             self._state = decode_file(host.read_state())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             self._state = ScanState(Round(0, 0, wall_ms()))
         self._began_at = self._moment_of(self._state.latest)
         self._advanced_at = -inf

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum.consensus.base import frames
 from kvorum.integrity.scan import Scan
@@ -34,7 +34,6 @@ if TYPE_CHECKING:
     from kvorum.storage.staging import StagedStores
     from kvorum.storage.wal.segmented_log import SegmentedLog
 
-T = TypeVar("T")
 
 _VERSION: Final = "rocksdb.current-super-version-number"
 """Rises with each new memtable, flush and compaction. Unlike `FILE_BYTES`, it takes no walk over all tables."""
@@ -120,7 +119,7 @@ class NodeHost:
         """A task of the running loop."""
         return asyncio.get_running_loop().create_task(step)
 
-    def in_thread(self, call: Callable[[], T]) -> asyncio.Future[T]:
+    def in_thread[T](self, call: Callable[[], T]) -> asyncio.Future[T]:
         """In the loop's executor."""
         return asyncio.get_running_loop().run_in_executor(None, call)
 
@@ -213,10 +212,10 @@ class _Files:
     def view(self) -> OwnedView:
         return _engine(self._node).uncached_snapshot()
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         return _engine(self._node).empty_cache()
 
-    def check(self) -> Generator[int, None, None]:
+    def check(self) -> Generator[int]:
         return check_files(self._node.directory, self._node.stores, self._node.log)
 
     def tables(self) -> list[TableSpan]:
@@ -228,5 +227,5 @@ class _Files:
             self._version, self._table_bytes = version, int(text(FILE_BYTES) or 0)
         return self._table_bytes
 
-    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:
+    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int]:
         return fetch_table(self._node.directory, self._node.stores, table, anew=anew)

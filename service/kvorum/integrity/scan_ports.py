@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 if TYPE_CHECKING:
     import asyncio
@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from kvorum.core.ports import OwnedView
     from kvorum.integrity.scan_state import Replica
     from kvorum.storage.table_spans import TableSpan
-
-T = TypeVar("T")
 
 
 class Host(Protocol):
@@ -28,7 +26,7 @@ class Host(Protocol):
         """Run a step in the background."""
         ...
 
-    def in_thread(self, call: Callable[[], T]) -> asyncio.Future[T]:
+    def in_thread[T](self, call: Callable[[], T]) -> asyncio.Future[T]:
         """Begin a call that blocks."""
         ...
 
@@ -104,11 +102,11 @@ class Mark(Protocol):
 class Files(Protocol):
     """This node's files. Each step of a generator blocks, and any thread may take it."""
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         """Empty the engine's cache, whose blocks would hide damage in their files. These steps don't block."""
         ...
 
-    def check(self) -> Generator[int, None, None]:
+    def check(self) -> Generator[int]:
         """Check all that the next start needs, apart from the rows."""
         ...
 
@@ -120,6 +118,6 @@ class Files(Protocol):
         """The size of all tables, with those that only a view holds. The call is cheap."""
         ...
 
-    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int, None, None]:
+    def fetch(self, table: TableSpan, *, anew: bool) -> Generator[int]:
         """Bring a table into the page cache. With ``anew``, all of it comes from the disk."""
         ...

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from itertools import combinations
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.statemachine.upkeep.pieces import END
 
@@ -36,7 +36,7 @@ class Replica(NamedTuple):
     store: str
 
 
-Differences: TypeAlias = "dict[tuple[Replica, Replica], int]"
+type Differences = dict[tuple[Replica, Replica], int]
 """For two replicas, the number of the last round in which they differed."""
 
 

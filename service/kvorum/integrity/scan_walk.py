@@ -129,7 +129,7 @@ class Walk:
         self._count_work()
         await self._rest()
 
-    async def _in_thread(self, steps: Generator[int, None, None]) -> None:
+    async def _in_thread(self, steps: Generator[int]) -> None:
         with closing(steps):
             while await self._host.in_thread(partial(next, steps, None)) is not None:
                 self._count_work()

@@ -18,7 +18,7 @@ from enum import StrEnum
 from functools import partial
 from http import HTTPStatus
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 from kvorum_idl.threads import in_own_thread
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
     from pathlib import Path
 
-T = TypeVar("T")
 
 CONNECT_S: Final = 3.0
 READ_S: Final = 3.0
@@ -93,7 +92,7 @@ class Client:
     def _path(self, kind: str, name: str = "", group: str = "api/v1") -> str:
         return f"/{group}/namespaces/{self._namespace}/{kind}/{name}".rstrip("/")
 
-    async def _call(self, work: Callable[[], T]) -> T | Failure:
+    async def _call[T](self, work: Callable[[], T]) -> T | Failure:
         """Run something in a thread, one at a time, and wait for it for a limited time."""
         if self._imported is None:
             self._imported = asyncio.create_task(in_own_thread(_import_library))
@@ -112,7 +111,7 @@ class Client:
 
     # --- in the thread ---
 
-    def _answer(self, work: Callable[[], T]) -> T | Failure:
+    def _answer[T](self, work: Callable[[], T]) -> T | Failure:
         """Run a call, and turn its errors into a `Failure`; only defects are raised."""
         try:
             if self._client is None:
@@ -223,7 +222,7 @@ def _message(content: bytes) -> str:
     """What a Status object says, or the beginning of whatever came."""
     try:
         return str(json.loads(content)["message"])
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return content[:200].decode(errors="replace")
 
 

@@ -13,7 +13,7 @@ import asyncio
 import time
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Final, cast
 
 import structlog
 
@@ -59,7 +59,6 @@ if TYPE_CHECKING:
     from kvorum.status.page import KubernetesPart, Page
     from kvorum.storage.data_directory import DataDirectory
 
-T = TypeVar("T")
 
 LEADER_POLL_S: Final = 2.0
 OTHERS_POLL_S: Final = 5.0
@@ -312,7 +311,7 @@ class Scaler:
         advice = self._standing.advice if self._standing.leader is None else ""
         return page | {"advice": advice, "stopping": self._stopping_at is not None, "kubernetes": self.status()}
 
-    def _checked(self, what: str, answer: T | Failure, next_step: str = "none: it is tried again") -> T | None:
+    def _checked[T](self, what: str, answer: T | Failure, next_step: str = "none: it is tried again") -> T | None:
         """
         The answer of a call.
 

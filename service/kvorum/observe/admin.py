@@ -236,7 +236,7 @@ class AdminRoutes:
             # Closing would wait until the client has read everything, which may be never.
             if request.transport is not None:
                 request.transport.abort()
-        except (RemoteError, OSError):
+        except RemoteError, OSError:
             # The status was sent already. The client notices that the body is cut short.
             if request.transport is not None:
                 request.transport.close()

@@ -12,7 +12,7 @@ import platform
 from collections.abc import Callable, Iterable
 from functools import cache
 from itertools import accumulate
-from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Literal, NamedTuple
 
 from kvorum import __version__
 from kvorum.observe.histogram import LatencyHistogram
@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
-Sample: TypeAlias = tuple[dict[str, str], float | LatencyHistogram]
+type Sample = tuple[dict[str, str], float | LatencyHistogram]
 """Labels and a number; a histogram for kind ``histogram``."""
 
 
@@ -39,7 +39,7 @@ class Metric(NamedTuple):
     samples: list[Sample]
 
 
-Source: TypeAlias = Callable[[], Iterable[Metric]]
+type Source = Callable[[], Iterable[Metric]]
 
 
 def gauge(name: str, help_text: str, value: float) -> Metric:

@@ -14,7 +14,7 @@ chosen                    the commit index in appends, heartbeats and `CommitNot
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from kvorum.raft.messages import Message, RaftMessage, VoteReply
 
@@ -80,4 +80,4 @@ class LearnReply(Message):
         self.gone = gone
 
 
-PaxosMessage: TypeAlias = RaftMessage | LearnRequest | LearnReply
+type PaxosMessage = RaftMessage | LearnRequest | LearnReply

@@ -7,7 +7,7 @@ import contextlib
 import errno
 import os
 import socket
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum.peers.limits import CONNECT_TIMEOUT_S
 from kvorum_idl.threads import in_own_thread
@@ -16,10 +16,8 @@ if TYPE_CHECKING:
     import ssl
     from collections.abc import Callable
 
-P = TypeVar("P", bound="asyncio.BaseProtocol")
 
-
-async def dial(
+async def dial[P: "asyncio.BaseProtocol"](
     loop: asyncio.AbstractEventLoop,
     new_protocol: Callable[[], P],
     host: str,

@@ -111,7 +111,7 @@ class StreamReader:
         if self._writer is not None:
             self._writer.transport.abort()
 
-    async def items(self, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def items(self, request: bytes) -> AsyncGenerator[bytes]:
         """
         Request a stream and yield its items.
 

@@ -170,11 +170,11 @@ class TcpPeerLinks:
         link = self._links.get(peer)
         return link is not None and link.send(kind, parts, urgent=urgent)
 
-    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes, None]:
+    def fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes]:
         """See `core.ports.PeerLinks.fetch`; ending the iterator early (``aclose``) closes the connection."""
         return self._fetch(peer, request)
 
-    async def _fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes, None]:
+    async def _fetch(self, peer: NodeId, request: bytes) -> AsyncGenerator[bytes]:
         endpoint = self._endpoints.get(peer)
         if endpoint is None or peer == self._node_id or self._stopping:
             msg = f"node {peer} cannot be asked for a stream: it is no peer of this node, or this node stops"

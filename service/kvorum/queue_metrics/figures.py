@@ -89,7 +89,7 @@ class Figures:
         """Anybody who may write can put other keys there."""
         try:
             yield
-        except (KvorumError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError):
+        except KvorumError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError:
             self.omitted["unreadable"] += 1
 
     async def steps(self, home: bytes) -> AsyncIterator[bool]:

@@ -7,7 +7,7 @@ Immutable by convention. Every message carries the term of its sender; the sende
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from kvorum.core.entries import EntryBatch
@@ -166,6 +166,6 @@ class TimeoutNow(Message):
         self.term = term
 
 
-RaftMessage: TypeAlias = (
+type RaftMessage = (
     VoteRequest | VoteReply | AppendRequest | AppendReply | Heartbeat | HeartbeatReply | CommitNotice | TimeoutNow
 )

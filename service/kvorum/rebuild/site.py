@@ -42,7 +42,7 @@ class NodeSite:
             self.last_rebuild_ms = int(self._record.read_bytes())
         except FileNotFoundError:
             self.last_rebuild_ms = 0
-        except (OSError, ValueError):  # a disk that damages this file too must not earn a rebuild by that
+        except OSError, ValueError:  # a disk that damages this file too must not earn a rebuild by that
             self.last_rebuild_ms = machine_ns() // 1_000_000
 
     async def check_log(self, on_step: Callable[[], None]) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import os
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 import structlog
 
@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from kvorum.restore.new_cluster import Life
     from kvorum.storage.staging import StagedStores
 
-T = TypeVar("T")
 
 PAUSE_S: Final = 0.5
 PAUSE_S_MAX: Final = 30.0
@@ -247,7 +246,7 @@ def _find(restore: Restore) -> Backup:
     )
 
 
-async def _unstalled(write: Callable[[], T]) -> T:
+async def _unstalled[T](write: Callable[[], T]) -> T:
     while True:
         try:
             return write()
@@ -255,6 +254,6 @@ async def _unstalled(write: Callable[[], T]) -> T:
             await asyncio.sleep(POLL_S)
 
 
-async def _in_thread(call: Callable[[], T]) -> T:
+async def _in_thread[T](call: Callable[[], T]) -> T:
     """Like `asyncio.to_thread`, but an object store that does not answer cannot keep the process from ending."""
     return await asyncio.wrap_future(in_thread(call))

@@ -109,7 +109,7 @@ def _is_good(held: Mapping[str, bytes], authority: Mapping[str, bytes], names: S
     try:
         known = x509.load_pem_x509_certificate(held[CERTIFICATE])
         said = known.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-    except (KeyError, ValueError, x509.ExtensionNotFound):
+    except KeyError, ValueError, x509.ExtensionNotFound:
         return False
     left = known.not_valid_after_utc - _now()
     return left > timedelta(days=RENEW_DAYS) and set(said) == set(_names(names))

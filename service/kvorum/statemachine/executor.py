@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
 from kvorum.core.entries import EntryKind
@@ -62,8 +62,7 @@ if TYPE_CHECKING:
     from kvorum.statemachine.expiry.expiry import Lease
     from kvorum.statemachine.sessions.journal import JournalBounds
 
-_Step = TypeVar("_Step")
-_Steps: TypeAlias = "Iterator[list[Applied | Refusal | None] | None]"
+type _Steps = Iterator[list[Applied | Refusal | None] | None]
 
 EVERYTHING: Final = (b"", b"\xff")
 """Bounds of all rows: every first byte is below ff."""
@@ -95,7 +94,7 @@ class ExecutorStatistics:
     """Rows that the sweep removed."""
 
 
-def _closing_after(steps: Iterator[_Step], view: OwnedView) -> Iterator[_Step]:
+def _closing_after[Step](steps: Iterator[Step], view: OwnedView) -> Iterator[Step]:
     """Closes the view when the steps end, fail or are dropped."""
     try:
         yield from steps

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum.status.survey import WARNING, Problem
 
@@ -12,7 +12,6 @@ if TYPE_CHECKING:
     from kvorum.status.page import ArchivePart, Moment
     from kvorum.status.survey import Survey
 
-Part = TypeVar("Part", bound="Moment")
 
 BEHIND_MS: Final = 60_000
 SILENT_MS: Final = 1_800_000
@@ -24,7 +23,7 @@ ARCHIVER_GONE_MS: Final = 7 * 86_400_000
 _LIST: Final = "`kvorum snapshot list PREFIX`, where you have the credentials of the store,"
 
 
-def newest(parts: Iterable[Part | None]) -> Part | None:
+def newest[Part: "Moment"](parts: Iterable[Part | None]) -> Part | None:
     """A node that is cut off has not heard the latest reports."""
     return max(filter(None, parts), key=lambda part: part["time_ms"], default=None)
 

@@ -7,7 +7,7 @@ client port tells (`kvorum.admin.pages`).
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypedDict, cast
+from typing import TYPE_CHECKING, Any, Final, TypedDict, cast
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -47,7 +47,7 @@ class Spread(TypedDict):
     """Places with several voters whose failure would cost the quorum. Empty for a cluster in one place."""
 
 
-Placement: TypeAlias = dict[str, Spread]
+type Placement = dict[str, Spread]
 """By kind of failure domain. A kind that can't be judged is missing."""
 
 

@@ -257,7 +257,7 @@ class AiorocksdbEngine:
         """A view of the current state. It keeps memtables and files alive, so close it when done."""
         return IteratorView(_Cursor(self._database), self._path, self.views)
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         """The package cannot do that."""
         yield
 

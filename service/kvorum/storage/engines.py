@@ -57,7 +57,7 @@ class Engine(StorageEngine, Protocol):
         """As `snapshot`, but it fills no cache, if the binding allows that."""
         ...
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         """Have the next read of each block go to its file, if the binding allows that; in short steps."""
         ...
 

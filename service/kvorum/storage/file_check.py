@@ -14,7 +14,7 @@ import zlib
 from contextlib import closing, contextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, BinaryIO, Final, TypeAlias, cast
+from typing import TYPE_CHECKING, BinaryIO, Final, cast
 
 from kvorum.core.damage import TABLE_SUFFIX, DamagedDataError, Fault, Finding
 from kvorum.storage._manifest import BLOCK_BYTES, ManifestReader
@@ -48,7 +48,7 @@ _TABLE_MAGIC: Final = (0x88E241B785F4CFF7).to_bytes(8, "little")
 """The last bytes of every table."""
 _CURRENT: Final = re.compile(rb"MANIFEST-\d+\n")
 
-_Steps: TypeAlias = "Generator[int, None, None]"
+type _Steps = Generator[int]
 
 
 def check_files(directory: DataDirectory, stores: StagedStores, log: SegmentedLog, only: str = "") -> _Steps:

@@ -101,7 +101,7 @@ def carry_notes_over(directory: DataDirectory, cluster_id: bytes, kept: bytes) -
     try:
         document = json.loads(file.read_bytes())
         noted_id = bytes.fromhex(document["cluster_id"])
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         return  # a start warns if the file is damaged
     if noted_id.startswith(kept):
         document["cluster_id"] = cluster_id.hex()

@@ -15,7 +15,7 @@ import threading
 from concurrent.futures import Future
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics, OwnedView
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 
     from kvorum.core.ports import StorageEngine
 
-Database = TypeVar("Database")
 
 MEBIBYTE: Final = 1024 * 1024
 MEMTABLE_BYTES: Final = 4 * MEBIBYTE
@@ -189,7 +188,7 @@ def open_files_max() -> int:
     return -1 if limit == resource.RLIM_INFINITY or share >= OPEN_FILES_AMPLE else share
 
 
-def opened(path: Path, database: Callable[[], Database]) -> Database:
+def opened[Database](path: Path, database: Callable[[], Database]) -> Database:
     """
     Open a RocksDB directory, in a thread whose priority RocksDB's own threads inherit.
 

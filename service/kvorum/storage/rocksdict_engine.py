@@ -325,7 +325,7 @@ class RocksdictEngine:
         """A view of the current state. It keeps memtables and files alive, so close it when done."""
         return IteratorView(self._database.iter(self._view_options), self._path, self.views)
 
-    def empty_cache(self) -> Generator[None, None, None]:
+    def empty_cache(self) -> Generator[None]:
         """Have the next read of each block go to its file. No read can go past the block cache."""
         try:
             for capacity in reversed(range(0, self._cache_bytes, CACHE_STEP_BYTES)):

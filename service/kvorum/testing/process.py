@@ -8,14 +8,13 @@ import signal
 import subprocess
 from http.client import HTTPException
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Final, TypeVar
+from typing import IO, TYPE_CHECKING, Final
 
 from kvorum_idl.clock import monotonic, sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
-T = TypeVar("T")
 
 START_S: Final = 60.0
 STOP_S: Final = 10.0
@@ -141,7 +140,7 @@ def stop_all(processes: Sequence[Process], timeout_s: float = STOP_S) -> None:
         process.stop(max(0.1, deadline - monotonic()))
 
 
-def wait_for(look: Callable[[], T | None], what: str, processes: Sequence[Process], timeout_s: float = START_S) -> T:
+def wait_for[T](look: Callable[[], T | None], what: str, processes: Sequence[Process], timeout_s: float = START_S) -> T:
     """
     Poll ``look`` until it returns a truthy value, and return that value. Connection errors are ignored.
 

@@ -6,7 +6,7 @@ import asyncio
 import select
 from contextlib import contextmanager
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
 
 from kvorum_client._base import inline
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterator
 
     from kvorum_client._connections.pool import Connector
-
-T = TypeVar("T")
 
 
 class Host:
@@ -47,11 +45,11 @@ class Host:
 
         return connect
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in this thread."""
         return inline.run(work, self)
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and wait for its result. An interrupt cancels it."""
         task = self.loop.create_task(work)
         task.add_done_callback(look_at)

@@ -10,15 +10,13 @@ from __future__ import annotations
 import asyncio
 import threading
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base.interrupts import Outcome
 from kvorum_sim.loop import VirtualLoop
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-
-T = TypeVar("T")
 
 
 class _Thread(threading.Thread):
@@ -52,7 +50,7 @@ class _Thread(threading.Thread):
             raise interrupt
 
 
-async def in_thread(function: Callable[[], T]) -> T:
+async def in_thread[T](function: Callable[[], T]) -> T:
     """Run a function that may `block`. A cancel is raised where the function blocks, as by a signal handler."""
     loop = asyncio.get_running_loop()
     assert isinstance(loop, VirtualLoop)

@@ -188,7 +188,7 @@ class Callers:
                         self._note_reads(invoked, {event.key: event.value})
             except DEFECTS:
                 raise
-            except (KvorumError, TimeoutError):
+            except KvorumError, TimeoutError:
                 return
 
         await self._repeat(step)

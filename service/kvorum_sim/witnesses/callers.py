@@ -52,7 +52,7 @@ class Caller(Program):
                 found = await self._run(self._look_up(method, keys))
         except DEFECTS as problem:
             world.violated(f"{method} of {self.place} is refused: {problem!r}")
-        except (KvorumError, TimeoutError):
+        except KvorumError, TimeoutError:
             world.outcomes[Outcome.FAILED] += 1
             return
         world.outcomes[Outcome.OK] += 1

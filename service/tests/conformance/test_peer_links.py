@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 
 import pytest
 import uvloop
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
     from pathlib import Path
 
-T = TypeVar("T")
 KIND = 16
 MIB = 1024 * 1024
 
@@ -113,7 +112,7 @@ class World(Protocol):
 
     def endpoints(self, *node_ids: int) -> dict[int, str]: ...
 
-    def run(self, story: Coroutine[Any, Any, T]) -> T: ...
+    def run[T](self, story: Coroutine[Any, Any, T]) -> T: ...
 
 
 class TcpWorld:
@@ -139,7 +138,7 @@ class TcpWorld:
     def endpoints(self, *node_ids: int) -> dict[int, str]:
         return {node_id: self._endpoints[node_id] for node_id in node_ids}
 
-    def run(self, story: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, story: Coroutine[Any, Any, T]) -> T:
         return self._runner(asyncio.wait_for(story, 120))  # type: ignore[no-any-return]
 
 
@@ -159,7 +158,7 @@ class SimulatedWorld:
     def endpoints(self, *node_ids: int) -> dict[int, str]:
         return {node_id: f"node-{node_id}:7090" for node_id in node_ids}
 
-    def run(self, story: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, story: Coroutine[Any, Any, T]) -> T:
         return self._loop.run_until_complete(asyncio.wait_for(story, 20))
 
 

@@ -45,7 +45,7 @@ class Recorder:
                 return
             try:
                 connection = await self._nodes[turn % len(self._nodes)].connect()
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 await asyncio.sleep(0.02)
                 continue
             async with connection:

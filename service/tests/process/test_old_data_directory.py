@@ -26,7 +26,6 @@ EXPECTED = json.loads((FIXTURE / "expected.json").read_text())
 def node(tmp_path: Path) -> Iterator[Node]:
     """A standalone node on a copy of the old directory, started."""
     with tarfile.open(FIXTURE / "standalone.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
         archive.extractall(tmp_path / "data")
     arguments = ["--db-path", str(tmp_path / "data"), "--log-dir", str(tmp_path / "logs")]
     (port,) = find_free_ports(1)

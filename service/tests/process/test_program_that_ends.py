@@ -5,8 +5,6 @@ from __future__ import annotations
 import subprocess
 import sys
 
-import pytest
-
 from kvorum.testing import LocalCluster
 
 
@@ -31,10 +29,7 @@ def work():
 threading.Thread(target=work).start()
 """
 
-needs_late_threads = pytest.mark.skipif((3, 12) <= sys.version_info < (3, 12, 3), reason="they cannot start threads")
 
-
-@needs_late_threads
 def test_thread_dials_a_name_after_the_main_thread_has_ended(tmp_path):
     """A program may start its workers and return; they connect, and connect again, by the name of a host."""
     with LocalCluster(tmp_path, size=1) as cluster:
@@ -43,7 +38,6 @@ def test_thread_dials_a_name_after_the_main_thread_has_ended(tmp_path):
         assert run(LATE_THREAD, url) == (["1"], "")
 
 
-@needs_late_threads
 def test_thread_opens_a_directory_after_the_main_thread_has_ended(tmp_path):
     """Nothing but the package itself was imported by then."""
     assert run(LATE_THREAD, f"file:{tmp_path}?timeout=60") == (["1"], "")

@@ -316,7 +316,7 @@ class Recorder:
                 return
             try:
                 connection = await nodes[turn % len(nodes)].connect()
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 await asyncio.sleep(0.02)
                 continue
             async with connection:

@@ -25,7 +25,7 @@ def blocked():
 
 
 def test_lock_needs_no_new_thread(monkeypatch):
-    """Python 3.12 starts none in an exit handler."""
+    """A process may have reached its limit of threads."""
 
     def refuse(_):
         raise RuntimeError

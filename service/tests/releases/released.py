@@ -90,7 +90,6 @@ class Release:
     def extract(self, kind: str, folder: Path) -> dict:
         """Puts one kind of its data into a folder's `data`, and returns what it read in that."""
         with tarfile.open(FIXTURES / self.name / f"{kind}.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
             archive.extractall(folder)
         return self.expected(kind)
 

@@ -115,7 +115,7 @@ class Node(NodeProcess):
         """Its getStatus, or None if it cannot be asked."""
         try:
             return await self.call(get_status(), 10)
-        except (OSError, ConnectionLost, TimeoutError):
+        except OSError, ConnectionLost, TimeoutError:
             return None
 
     def __repr__(self) -> str:
@@ -270,7 +270,7 @@ def shared(cluster: Cluster) -> Iterator[Cluster]:
 async def _writes(node: Node) -> bool:
     try:
         return (await node.call(set_key(b"ready", b"1"))).ok
-    except (OSError, ConnectionLost, TimeoutError):
+    except OSError, ConnectionLost, TimeoutError:
         assert node.running, f"{node} ended:\n{node.last_words}"
         return False
 
@@ -392,7 +392,7 @@ class Writers:
                 try:
                     if node is not None:
                         connection = await node.connect()
-                except (OSError, TimeoutError):
+                except OSError, TimeoutError:
                     count += 1
                     await asyncio.sleep(0.02)
                     continue
@@ -412,7 +412,7 @@ class Writers:
         """Write once and book the outcome; False if another connection is needed."""
         try:
             reply = await connection.call(set_key(key, value), 60)
-        except (ConnectionLost, TimeoutError):
+        except ConnectionLost, TimeoutError:
             self.outcomes.unknown.add(key)
             return False
         if reply.ok:
@@ -471,7 +471,7 @@ async def refused_at_last(node: Node) -> None:
     async def forbidden() -> bool:
         try:
             heard.add((await node.call(set_key(b"k", b"v", deadline_ms=500), 2.0)).code)
-        except (ConnectionLost, TimeoutError):
+        except ConnectionLost, TimeoutError:
             return False
         return bool(heard & DENIED)
 

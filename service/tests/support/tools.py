@@ -24,7 +24,7 @@ PROGRAMS = {
     "etcd": "apt install etcd-server",
     "etcdctl": "apt install etcd-client",
     "git": "apt install git",
-    "go": "install Go 1.26, or run .ci/languages, which needs micromamba",
+    "go": "install Go 1.27, or run .ci/languages, which needs micromamba",
     "helm": CONDA,
     "nginx": "apt install nginx, and put /usr/sbin on the PATH",
     "node": "apt install nodejs",

@@ -102,7 +102,7 @@ def _number(given: Any) -> float:
         return given  # a float would round a large number
     try:
         return float(given)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return math.nan
 
 

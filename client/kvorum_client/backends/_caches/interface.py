@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, Self, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, Self
 
 from kvorum_idl.clock import wall
 
@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from kvorum_client.backends._caches.durable.eviction import Strays
     from kvorum_client.backends._caches.durable.sweeper import CacheStats
     from kvorum_client.backends.values import Name, Values
-
-T = TypeVar("T")
 
 
 class CacheSetup(NamedTuple):
@@ -66,7 +64,7 @@ class BlockingCache:
         self.logic = logic
         self.stats = logic.stats
 
-    def _run(self, work: Coroutine[Any, Any, T], in_outage: T) -> T:
+    def _run[T](self, work: Coroutine[Any, Any, T], in_outage: T) -> T:
         try:
             result: T = self.setup.run(work)
         except self.setup.ignored:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import threading
 import traceback
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.extras import extra
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
     from kvorum_client.backends.connection import Connection
 
-T = TypeVar("T")
-
 
 class _Request(threading.local):
     began_at: float | None = None
@@ -33,14 +31,14 @@ class _Request(threading.local):
 _request: Final = _Request()
 
 
-def run_in_request(connection: Connection, work: Coroutine[Any, Any, T]) -> T:
+def run_in_request[T](connection: Connection, work: Coroutine[Any, Any, T]) -> T:
     """Run logic. If this thread's request has seen a call give up on an outage that still lasts, raise at once."""
     if _request.began_at is not None:
         work = guarded(connection.db.client, work, since=_request.began_at)
     return connection.run(work)
 
 
-def run_guarded(connection: Connection, work: Coroutine[Any, Any, T]) -> T:
+def run_guarded[T](connection: Connection, work: Coroutine[Any, Any, T]) -> T:
     """Run logic. If any call has given up on an outage that still lasts, raise at once."""
     return connection.run(guarded(connection.db.client, work))
 

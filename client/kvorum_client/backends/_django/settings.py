@@ -7,7 +7,7 @@ Django itself replaces a number that it can't read with a default. Sites run wit
 from __future__ import annotations
 
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base.hiding import hide_secrets
 from kvorum_client.backends._base.settings import (
@@ -31,7 +31,6 @@ with extra("django"):
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
-T = TypeVar("T")
 
 _OPTIONS: Final = ("MAX_ENTRIES", "MAX_BYTES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS", "IN_MEMORY")
 _BESIDE_LOCATION: Final = ("TIMEOUT", "KEY_PREFIX", "VERSION", "KEY_FUNCTION")
@@ -165,7 +164,7 @@ def _is_left_over(name: str) -> bool:
     return bool(settings.configured and getattr(settings, name, False))
 
 
-def _read(read: Callable[[str, object], T], name: str, given: object) -> T:
+def _read[T](read: Callable[[str, object], T], name: str, given: object) -> T:
     try:
         return read(name, given)
     except ValueError as problem:

@@ -50,7 +50,7 @@ def check_name(name: str, given: Any) -> None:
     """Refuse what cannot name a subspace."""
     try:
         Subspace() / given
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         msg = f"{name} must be text, not a {type(given).__name__}"
         raise ValueError(msg) from None
 

@@ -14,8 +14,7 @@ import os
 import secrets
 import weakref
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine
-from typing import Any, Final, NamedTuple, Self, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from kvorum_client import (
     ClientClosedError,
@@ -35,10 +34,12 @@ from kvorum_client.database import AsyncDatabase, FutureVersionError, HistoryGon
 from kvorum_client.toolkit import WATCH_WAIT_S
 from kvorum_idl.clock import monotonic
 
-T = TypeVar("T")
-Topic: TypeAlias = tuple[str, ...]
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+
+type Topic = tuple[str, ...]
 """A kind and a name. A kind alone stands for all its names."""
-Heard: TypeAlias = list[tuple[Topic, bytes]]
+type Heard = list[tuple[Topic, bytes]]
 
 MESSAGE_BYTES_MAX: Final = 3_000_000
 BYTES_PER_MINUTE: Final = 50_000_000
@@ -53,7 +54,7 @@ log: Final = logging.getLogger("kvorum")
 
 
 class _Write(NamedTuple):
-    fill: Callable[["Batch"], Awaitable[bool]]
+    fill: Callable[[Batch], Awaitable[bool]]
     """Returns False if it has dropped its message."""
     size: int
     outlasts_outage: bool
@@ -133,13 +134,13 @@ class Topics:
         """Take in one reply of the watch, which may be empty."""
         raise NotImplementedError
 
-    def spawn(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+    def spawn[T](self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
         """Start work that outlasts its caller."""
         self._tasks.add(task := asyncio.create_task(work, context=contextvars.Context()))
         task.add_done_callback(self._tasks.discard)
         return task
 
-    async def once(
+    async def once[T](
         self,
         body: Callable[[Transaction], Awaitable[T]],
         lane: str = "",

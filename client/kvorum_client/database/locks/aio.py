@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import json
 import os
 import socket
 import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
@@ -330,7 +330,7 @@ class AsyncLock:
         """Return whether any process holds the lock. For a semaphore, return whether all permits are taken."""
         return len(await self.holders()) == self._kind.permits
 
-    @awaited
+    @inspect.markcoroutinefunction
     def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
         """
         Make a transaction commit only if this lock is still held. Raises LeaseLostError if it is not.

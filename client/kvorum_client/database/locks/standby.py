@@ -61,7 +61,7 @@ _standbys: Final[Callable[..., _Standby]] = functools.cache(_Standby)
 
 
 def standby_for(host: Host, ttl: float) -> _Standby | None:
-    """Leases of about the same time share one. None if no thread starts, as in an exit handler of Python 3.12."""
+    """Leases of about the same time share one. None if no thread starts."""
     try:
         return _standbys(host, 2 ** math.floor(math.log2(ttl)) / LOOKS)
     except RuntimeError as problem:

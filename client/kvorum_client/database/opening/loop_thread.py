@@ -10,7 +10,7 @@ import select
 import selectors
 import sys
 import threading
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base import beside_gevent, inline
 from kvorum_client._base.interrupts import Outcome, pass_on, sheltered
@@ -20,7 +20,6 @@ from kvorum_idl.clock import steady
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
-T = TypeVar("T")
 
 WAITS_FOR_ITSELF: Final = (
     "this would wait for itself: inside a coroutine, use connect_async; in a finalizer, make only simple calls"
@@ -40,7 +39,7 @@ class _Loop(beside_gevent.RealLoop):
             pass_on(error)
 
 
-class _Errand(Outcome[T]):
+class _Errand[T](Outcome[T]):
     """A coroutine that the loop runs for a thread."""
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
@@ -89,7 +88,7 @@ class _Interrupted:
         self.spare: inline.Host | None = spare
         self.standby: inline.Host = spare
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         work.close()
         raise RuntimeError(WAITS_FOR_ITSELF)
 
@@ -132,7 +131,7 @@ class LoopThread:
         """Whether the caller runs in this very thread, and so cannot wait for it."""
         return self.loop is asyncio._get_running_loop()  # noqa: SLF001 - documented, and None instead of an error
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run on the loop and return the result; whoever is interrupted while waiting cancels the work."""
         if self.process != os.getpid():
             work.close()
@@ -151,7 +150,7 @@ class LoopThread:
             errand.give_up(self.loop)
             raise
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Like `call`, but `inline` where that is possible."""
         if self.selector is None or self.process != os.getpid():
             return self.call(work)

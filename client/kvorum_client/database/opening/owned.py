@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import weakref
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._api.client import KvorumClient
 
@@ -14,7 +14,6 @@ if TYPE_CHECKING:
     from kvorum_client._calls.watch import Watch
     from kvorum_client._transactions.transaction import Transaction
 
-T = TypeVar("T")
 
 clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
 
@@ -61,7 +60,7 @@ class OwnedClient(KvorumClient):
         """See `KvorumClient.transaction`."""
         return self._kept_open_by(super().transaction(timeout_s=timeout_s))
 
-    def _kept_open_by(self, user: T) -> T:
+    def _kept_open_by[T](self, user: T) -> T:
         vars(user)["_owner"] = self
         return user
 

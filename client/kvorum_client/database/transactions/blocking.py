@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client.database.values.given import keys_of
 
@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from kvorum_client.database.values.given import Bound, HasId, Pairs, Seconds
     from kvorum_client.subspace import Key
 
-T = TypeVar("T")
-
 
 class OneAtATime:
     """Runs the coroutines of one transaction, which several threads may use."""
@@ -26,12 +24,12 @@ class OneAtATime:
         self._loop_thread = loop_thread
         self._lock = threading.RLock()
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """See `LoopThread.run`."""
         with self._lock:
             return self._loop_thread.run(work)
 
-    def call(self, work: Coroutine[Any, Any, T]) -> T:
+    def call[T](self, work: Coroutine[Any, Any, T]) -> T:
         """See `LoopThread.call`. Other threads go on meanwhile, so this is for waiting for them."""
         return self._loop_thread.call(work)
 
@@ -82,14 +80,14 @@ class Transaction(ReadTransaction):
         """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return Transaction(self.transaction.with_codec(codec), self._thread)
 
-    def _step(self, function: Callable[[Transaction], T]) -> T:
+    def _step[T](self, function: Callable[[Transaction], T]) -> T:
         """Call a function as one step of the transaction, with a view of its own. It waits outside of `OneAtATime`."""
         with self.transaction.client.turn() as turn:
             if turn.must_wait:
                 self._thread.call(turn.wait())
             return function(Transaction(self.transaction._within(turn.scope), self._thread))  # noqa: SLF001 - one class in two faces
 
-    def _run_step(self, call: Callable[[AsyncTransaction], Coroutine[Any, Any, T]]) -> T:
+    def _run_step[T](self, call: Callable[[AsyncTransaction], Coroutine[Any, Any, T]]) -> T:
         return self._step(lambda own: self._thread.run(call(own.transaction)))
 
     @property

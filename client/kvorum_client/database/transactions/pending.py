@@ -7,9 +7,8 @@ import functools
 import inspect
 from collections.abc import Coroutine
 from types import CoroutineType
-from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._base.inline import on_loop
 
 if TYPE_CHECKING:
@@ -17,11 +16,8 @@ if TYPE_CHECKING:
 
     from kvorum_client._transactions.transaction import Transaction
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class Pending(Coroutine[Any, Any, T]):
+class Pending[T](Coroutine[Any, Any, T]):
     """
     A coroutine that is neither true nor false.
 
@@ -59,7 +55,7 @@ class Pending(Coroutine[Any, Any, T]):
         self._work.close()
 
 
-class MayBeAwaited(Pending[T]):
+class MayBeAwaited[T](Pending[T]):
     """A check that the commit makes anyway. Its coroutine is made on demand, so Python does not warn without await."""
 
     def __init__(self, check: Callable[[], Coroutine[Any, Any, T]]) -> None:
@@ -70,7 +66,7 @@ class MayBeAwaited(Pending[T]):
         return self._check()
 
 
-class Step(Pending[T]):
+class Step[T](Pending[T]):
     """
     A coroutine that is one step of a transaction: it waits for its turn, and is undone if it raises.
 
@@ -108,7 +104,7 @@ class Step(Pending[T]):
         return CoroutineType  # libraries, such as anyio, test a call with `inspect.iscoroutine`
 
 
-async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
+async def _in_turn[T](transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
     with contextlib.closing(work), transaction.turn() as turn:
         if owns_view:
             transaction.given = turn.scope
@@ -117,13 +113,13 @@ async def _in_turn(transaction: Transaction, work: Coroutine[Any, Any, T], *, ow
         return await work
 
 
-def noted_step(tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:
+def noted_step[T](tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:
     """Make a write a `Step` of an `AsyncTransaction`, and note it there for `must_have_begun`."""
     _note(tr, write, _forgotten_write)
     return Step(tr.client, write)
 
 
-def joined_step(own: Any, work: Coroutine[Any, Any, T]) -> Step[T]:
+def joined_step[T](own: Any, work: Coroutine[Any, Any, T]) -> Step[T]:
     """The same for the call of a joined function, which has got the `AsyncTransaction` ``own`` for itself."""
     if type(work) is CoroutineType:  # else it is a call of kvorum that a plain ``def`` has returned
         _note(own, work, "a joined function was not awaited: write `await {}(...)`".format)
@@ -151,10 +147,10 @@ def must_have_begun(writes: list[Any]) -> None:
         raise TypeError(forgotten[0])
 
 
-def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def to_await[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Have an async method return a `Pending`."""
 
-    @awaited
+    @inspect.markcoroutinefunction
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         return Pending(method(*arguments, **options))
@@ -162,10 +158,10 @@ def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Corouti
     return called
 
 
-def writes_if_awaited(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+def writes_if_awaited[**P, T](method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Have an async method of a transaction return a `noted_step`."""
 
-    @awaited
+    @inspect.markcoroutinefunction
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         return noted_step(arguments[0], method(*arguments, **options))

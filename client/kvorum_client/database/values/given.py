@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client._api.reads import AGE_MAX_S
 from kvorum_client._base.arguments import check_seconds
@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
     from kvorum_client.subspace import Key, Subspace
 
-Seconds: TypeAlias = float | timedelta
-Pairs: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
+type Seconds = float | timedelta
+type Pairs = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 """A dict, or keys with their values."""
-Bound: TypeAlias = "Key | EllipsisType"
+type Bound = Key | EllipsisType
 """A bound of ``clear``. The default is ``...``, which an unset variable cannot be taken for."""
 
 KEY_TTL: Final = (0.1, 3660 * 86_400, "0.1 s to ten years")

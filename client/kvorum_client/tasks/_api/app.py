@@ -10,9 +10,8 @@ import logging
 import weakref
 from datetime import datetime
 from numbers import Integral, Real
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Protocol, Self, cast, overload
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._base.pickling import refuses_plain_pickle
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
@@ -51,9 +50,6 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import JobInfo, Record, WorkerInfo
     from kvorum_client.toolkit import Key, Seconds
 
-P = ParamSpec("P")
-R = TypeVar("R")
-F = TypeVar("F", bound="Callable[..., Any]")
 
 PRIORITY_MAX: Final = 100
 LIMIT_MAX: Final = 1000
@@ -67,7 +63,7 @@ _STAYS_HERE: Final = refuses_plain_pickle(
 log: Final = logging.getLogger("kvorum")
 
 
-class Task(Generic[P, R]):
+class Task[**P, R]:
     """A function that workers run in the background. ``@app.task`` creates one, and `enqueue` adds a job for it."""
 
     def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
@@ -217,7 +213,7 @@ class Task(Generic[P, R]):
         must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
         return self.app.connection.run(Step(tr.transaction.client, self._put(job, tr.transaction)))
 
-    @awaited
+    @inspect.markcoroutinefunction
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """
         Enqueue a job and return its handle. Async version of `enqueue`.
@@ -239,15 +235,15 @@ class Decorator(Protocol):
     """What `Tasks.task` is: a job has the function's arguments without ``tr``, and its awaited result."""
 
     @overload
-    def __call__(
+    def __call__[**P, R](
         self, function: Callable[Concatenate[AsyncTransaction, P], Coroutine[Any, Any, R]], /
     ) -> Task[P, R]: ...
     @overload
-    def __call__(self, function: Callable[Concatenate[Transaction, P], R], /) -> Task[P, R]: ...
+    def __call__[R, **P](self, function: Callable[Concatenate[Transaction, P], R], /) -> Task[P, R]: ...
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
     @overload
-    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
     @overload
     def __call__(
         self,
@@ -373,7 +369,7 @@ class Tasks(ScheduleCalls):
         """Register a function as a task: ``@app.task(attempts=3)`` or ``@app.task``. See ``help(app.task)``."""
         return self._task
 
-    def on_process_start(self, hook: F) -> F:
+    def on_process_start[F: Callable[..., Any]](self, hook: F) -> F:
         """
         Decorate a function to be called in each process that runs jobs, before the first job.
 
@@ -387,7 +383,7 @@ class Tasks(ScheduleCalls):
         self.hooks.starts.append(hook)
         return hook
 
-    def on_process_stop(self, hook: F) -> F:
+    def on_process_stop[F: Callable[..., Any]](self, hook: F) -> F:
         """
         Decorate a function to be called in each process that runs jobs, when it stops without being killed.
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client._base.outage import Outage
 from kvorum_client._jobs import job_clock
@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import TaskQueueStats
     from kvorum_client.toolkit import Seconds
 
-R = TypeVar("R")
-T = TypeVar("T")
 
 FRESH_S: Final = 0.1
 """So soon after its enqueue, a job's result is awaited without a read. Later, a watch would have much to catch up."""
@@ -44,7 +42,7 @@ class _App(Protocol):
     def store(self) -> Store: ...
 
 
-async def _step(app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
+async def _step[T](app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
     return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
 
 
@@ -63,7 +61,7 @@ def _why_no_result(info: JobInfo) -> str:
     return "was cancelled"
 
 
-class JobHandle(Generic[R]):
+class JobHandle[R]:
     """A handle to one job, to get its result, cancel it or retry it. `Task.enqueue` and `Tasks.job` return one."""
 
     def __init__(self, app: _App, job_id: str) -> None:

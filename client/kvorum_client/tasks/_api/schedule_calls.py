@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+import inspect
 import math
 from datetime import UTC
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import AsyncTransaction, Transaction
@@ -29,7 +29,6 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.store import Store
     from kvorum_client.toolkit import Seconds
 
-T = TypeVar("T")
 
 NAME_BYTES_MAX: Final = 500
 LISTED_MAX: Final = 1000
@@ -80,7 +79,7 @@ class ScheduleCalls:
         """
         self._now(self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def aset_schedule(
         self,
         name: str,
@@ -102,7 +101,7 @@ class ScheduleCalls:
         """Pause a schedule, so that it enqueues no jobs. Raises ScheduleNotFoundError for an unknown name."""
         self._now(partial(stored_schedules.pause, name=_name(name)), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def apause_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """Pause a schedule, so that it enqueues no jobs. Async version of `pause_schedule`."""
         return self._later("apause_schedule", partial(stored_schedules.pause, name=_name(name)), tr)
@@ -115,7 +114,7 @@ class ScheduleCalls:
         """
         self._now(partial(stored_schedules.pause, name=_name(name), paused=False), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def aresume_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """Resume a paused schedule. Async version of `resume_schedule`."""
         return self._later("aresume_schedule", partial(stored_schedules.pause, name=_name(name), paused=False), tr)
@@ -135,7 +134,7 @@ class ScheduleCalls:
         """
         return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
         """Enqueue a schedule's job now, and return the job's handle. Async version of `run_schedule`."""
         return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
@@ -149,7 +148,7 @@ class ScheduleCalls:
         """
         return self._now(partial(stored_schedules.delete, name=_name(name)), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def adelete_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, bool]:
         """Delete a schedule, and return whether it existed. Async version of `delete_schedule`."""
         return self._later("adelete_schedule", partial(stored_schedules.delete, name=_name(name)), tr)
@@ -166,7 +165,7 @@ class ScheduleCalls:
         """
         return self._now(_listing(prefix, after, limit), tr)
 
-    @awaited
+    @inspect.markcoroutinefunction
     def alist_schedules(
         self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: AsyncTransaction | None = None
     ) -> Coroutine[Any, Any, list[ScheduleInfo]]:
@@ -213,7 +212,7 @@ class ScheduleCalls:
             raise ValueError(msg)
         return partial(stored_schedules.put, name=name, rule=[when, zone], call=call_of(fields, arguments))
 
-    async def _step(self, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None) -> T:
+    async def _step[T](self, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None) -> T:
         client = self.connection.db.client
         if tr is None:
             return await client.run(partial(step, self.store))
@@ -221,13 +220,13 @@ class ScheduleCalls:
             await self.check_database(tr)
         return await step(self.store, tr.client)
 
-    def _now(self, step: Callable[..., Awaitable[T]], tr: Transaction | None) -> T:
+    def _now[T](self, step: Callable[..., Awaitable[T]], tr: Transaction | None) -> T:
         if tr is None:
             return self.connection.run(self._step(step, None))
         must_be(tr, Transaction, "this needs the tr of a blocking db.run; in async code, await the async call")
         return self.connection.run(Step(tr.transaction.client, self._step(step, tr.transaction)))
 
-    def _later(
+    def _later[T](
         self, call: str, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None
     ) -> Coroutine[Any, Any, T]:
         async def schedule_call() -> T:

@@ -8,7 +8,7 @@ import inspect
 import itertools
 import math
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.outage import Outage
 from kvorum_client._jobs import job_clock
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 RESULT_BYTES_MAX: Final = 1024 * 1024
 
-OnFailure: TypeAlias = "Callable[[Outcome, BaseException], Outcome]"
+type OnFailure = Callable[[Outcome, BaseException], Outcome]
 """Gets a failed attempt with its exception, while `current_job` still gives the job."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Final, Literal
 
 from kvorum_client.tasks._stored.records import Outcome
 from kvorum_client.toolkit import monotonic
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.tasks._stored.records import Options, Record
 
-Mark: TypeAlias = Literal["start", "stop", "wait", "resume"]
+type Mark = Literal["start", "stop", "wait", "resume"]
 """An attempt says when its task is called, when only the commit is left, and when a read of ``tr`` begins and ends."""
 
 SLOW_S: Final = 0.25

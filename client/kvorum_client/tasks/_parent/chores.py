@@ -108,7 +108,7 @@ class Chores:
                 raise
             log.error("this worker cannot run the schedule %r, and waits a minute: %s", name[1], problem)  # noqa: TRY400 - no fault of the code
             return job_clock.wall() + CLOCK_S
-        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
+        except ValueError, LookupError, TypeError, AttributeError, ArithmeticError:
             log.exception(
                 "the chore %r has met a value that it cannot read, and waits a minute", " ".join(name).strip()
             )

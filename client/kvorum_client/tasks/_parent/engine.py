@@ -608,7 +608,7 @@ class Engine:
             tr = self._client.transaction()
             await self._store_ends(batch, version, tr)
             await tr.commit()
-        except (ConflictError, TransactionTooOldError):
+        except ConflictError, TransactionTooOldError:
             await self._client.run(partial(self._store_ends, batch, None))
 
     async def _store_ends(self, batch: list[Held], version: int | None, tr: Transaction) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum_client import FutureVersionError, TransactionTooOldError
 from kvorum_client.tasks._stored import schema
@@ -25,7 +25,7 @@ EVENTS_PER_READ: Final = 32
 READS_AFTER_FLOOD: Final = 8
 """After too many changes, so many claims don't ask for them."""
 
-Entry: TypeAlias = tuple[bytes, bytes, bytes]
+type Entry = tuple[bytes, bytes, bytes]
 """The rank of a waiting job, its stored copy, and the part of its key before the rank."""
 
 
@@ -120,7 +120,7 @@ class Heads:
             return False
         try:
             reply = await changes_since(self._client, self.spans, self.version, reads * EVENTS_PER_READ)
-        except (TransactionTooOldError, FutureVersionError):
+        except TransactionTooOldError, FutureVersionError:
             return False
         if reply.has_more or any(event.type == "clear" for event in reply.events):
             self._flooded = READS_AFTER_FLOOD

@@ -284,14 +284,15 @@ class Children:
         """The first that is free: a new one may import for long. One that has died at its start is the job's too."""
         if self._idle[BLOCKING] or self.broken.done():
             return self._for_one(BLOCKING)
-        self._waits.append(wait := self._loop.create_future())
+        wait: asyncio.Future[Link] = self._loop.create_future()
+        self._waits.append(wait)
         if len(self._starting) < len(self._waits):
             self._starting.add(child := self._fork(BLOCKING))
             child.ping().add_done_callback(lambda _: self._started(child))
         try:
             async with asyncio.timeout(timeout_s):
                 return await asyncio.shield(wait)
-        except (asyncio.CancelledError, TimeoutError):
+        except asyncio.CancelledError, TimeoutError:
             if wait.done():
                 self._release(wait.result())
             else:

@@ -181,7 +181,7 @@ class _Server:
                     elif birth := self._obey():
                         return birth
                 self._kill_overdue()
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             return None
         finally:
             if os.getpid() == self._pid:

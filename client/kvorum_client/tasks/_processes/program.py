@@ -14,7 +14,7 @@ import pickle
 import pkgutil
 import re
 import sys
-from typing import TYPE_CHECKING, Final, Self, TypeAlias
+from typing import TYPE_CHECKING, Final, Self
 
 from kvorum_client._connections.own_name import name_program, program_name
 from kvorum_client.tasks._api.app import Tasks
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 TARGET: Final = "MODULE:NAME of a kvorum.Tasks, as in shop.tasks:app."
 
-Loader: TypeAlias = "str | Callable[[], Tasks]"
+type Loader = str | Callable[[], Tasks]
 """``module:name`` of an app, or a function that can be pickled, sets up the program and returns its app."""
 
 

@@ -136,7 +136,7 @@ def _try(
                     msg = f"a second import of the program has not ended within {most_s:g} s"
                     raise _TrialError(msg)
                 answers = messages.read() if selector.select(0.1) else []
-        except (EOFError, ConnectionError):
+        except EOFError, ConnectionError:
             answers = [(0, "its process has died")]
     if isinstance(found := answers[0][1], str):
         msg = f"a second import of the program fails: {found}"

@@ -39,7 +39,7 @@ def parsed(stored: bytes | None, kind: type = object) -> Any:
     """A stored JSON value; None unless it is one of this kind."""
     try:
         value = json.loads(stored or "null")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return value if isinstance(value, kind) else None
 

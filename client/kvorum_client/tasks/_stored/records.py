@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 from datetime import date
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
 from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.toolkit import codec_named, decode_value
@@ -89,7 +89,7 @@ class Misfiled(dict[str, Any]):
     entry: bytes
 
 
-Stack: TypeAlias = tuple[tuple[str, int, str], ...]
+type Stack = tuple[tuple[str, int, str], ...]
 """The file, line and function of each frame, the outermost first."""
 
 UNFINISHED: Final = ("waiting", "delayed", "running")

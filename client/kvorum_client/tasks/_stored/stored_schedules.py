@@ -136,7 +136,7 @@ async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True
     if is_stored:
         try:
             due = None if paused else _planned(new, Times(*new["rule"]))["due"]
-        except (ImportError, ValueError):  # this process lacks the extra or the zone, and a worker corrects the time
+        except ImportError, ValueError:  # this process lacks the extra or the zone, and a worker corrects the time
             due = now
         _write(store, tr, name, old, new | {"due": due})
     else:

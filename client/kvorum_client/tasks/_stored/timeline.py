@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._jobs.cron import CronLine
 
@@ -23,7 +23,7 @@ LONGEST_GAPS: Final = 2
 LATEST_GAPS: Final = 4
 """A schedule keeps only these of its gaps."""
 
-State: TypeAlias = dict[str, Any]
+type State = dict[str, Any]
 """A schedule as it is stored; docs/internals/formats/tasks.md explains each field."""
 
 

@@ -5,17 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import inspect
 import logging
 import weakref
 from concurrent.futures import ThreadPoolExecutor
-from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.core.signals import setting_changed
 
-from kvorum_client._base.awaited import awaited
 from kvorum_client._jobs.job_clock import new_id
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import TooLargeError
@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._logging.failures import Failure
     from kvorum_client.tasks._stored.records import Options
 
-P = ParamSpec("P")
-R = TypeVar("R")
 
 ARGUMENTS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The nodes would refuse more, but only after the SQL commit."""
@@ -50,7 +48,7 @@ _keyed: Final = weakref.WeakValueDictionary[str, JobInfo]()
 """Jobs with a key, by the id that they have before the SQL commit. The commit may give them the id of the holder."""
 
 
-class SiteTask(Task[P, R]):
+class SiteTask[**P, R](Task[P, R]):
     """A task of a Django site. Its jobs can use the ORM, and are enqueued when the caller's SQL transaction commits."""
 
     app: SiteTasks
@@ -92,7 +90,7 @@ class SiteTask(Task[P, R]):
         handle.id = self.submit(args, kwargs, lambda job: setattr(handle, "id", job.id)).id
         return handle
 
-    @awaited
+    @inspect.markcoroutinefunction
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """Enqueue a job, in the thread that has the caller's SQL connections. Async version of `enqueue`."""
         if "tr" in self._using:

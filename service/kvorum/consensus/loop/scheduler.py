@@ -10,12 +10,11 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_right
 from collections import deque
-from typing import TYPE_CHECKING, Final, Generic, Protocol, TypeVar
+from typing import TYPE_CHECKING, Final, Protocol
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-Item = TypeVar("Item")
 
 SLICE_S: Final = 0.001
 """Time per turn of the loop, exceeded by one step at most; everything else waits for it."""
@@ -79,7 +78,7 @@ class Scheduler:
         self._waiting += 1
         self._book()
 
-    async def next_of(self, items: Iterator[Item], end: Item) -> Item:
+    async def next_of[Item](self, items: Iterator[Item], end: Item) -> Item:
         """Draw the next item when it is the caller's turn; ``end`` if there is none."""
         draw = _Draw(items, end)
         self.add(draw)
@@ -116,7 +115,7 @@ class Scheduler:
         self._steps += 1
 
 
-class PacedWalk(Generic[Item]):
+class PacedWalk[Item]:
     """
     Draws the items of a long walk: without a pause from an idle node, with one before each step from a busy node.
 
@@ -152,7 +151,7 @@ class PacedWalk(Generic[Item]):
         return have_worked
 
 
-class _Draw(Generic[Item]):
+class _Draw[Item]:
     """One item of an iterator, for a task that waits for it."""
 
     def __init__(self, items: Iterator[Item], end: Item) -> None:

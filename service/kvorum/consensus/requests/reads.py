@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import heapq
 from itertools import count
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.consensus.base import frames
 from kvorum.core.errors import ErrorCode, Refusal
@@ -31,7 +31,7 @@ WAITING_READS_MAX: Final = 200_000
 """Reads waiting on one node: every connection's backlog is bounded already, this bounds their sum."""
 
 
-_Waiting: TypeAlias = "tuple[PendingRead, float, float, bool]"
+type _Waiting = tuple[PendingRead, float, float, bool]
 """Who waits, since when, its deadline, and whether a quorum must confirm: a plain tuple, as there is one per read."""
 _CONFIRM: Final = 3
 

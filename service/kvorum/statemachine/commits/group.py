@@ -309,7 +309,7 @@ class ApplyGroup:
             put(HISTORY_DEFAULT + sized_key + version + KIND_SET, value)
             changes.append(version + _SET_IN_DEFAULT + sized_key)
 
-    def stage_other(self, entry: Entry) -> Generator[None, None, None]:
+    def stage_other(self, entry: Entry) -> Generator[None]:
         """Stage one entry of any kind; yields where the caller may serve others."""
         if entry.kind != _COMMAND:
             yield from self._stage_internal(entry)
@@ -346,7 +346,7 @@ class ApplyGroup:
             self.refusals += 1
             self.conflicts += outcome.code == ErrorCode.CONFLICT
 
-    def _stage_internal(self, entry: Entry) -> Generator[None, None, None]:
+    def _stage_internal(self, entry: Entry) -> Generator[None]:
         """Stage an entry that no client has sent."""
         if entry.kind == EntryKind.MAINTENANCE:
             self._maintain(entry)
@@ -441,7 +441,7 @@ class ApplyGroup:
         removed = self._sessions.maintain(entry.index, maintenance.idle_before_ms, maintenance.sessions_max)
         self.work += OTHER_WORK + removed
 
-    def _rise(self, entry: Entry) -> Generator[None, None, None]:
+    def _rise(self, entry: Entry) -> Generator[None]:
         """Apply every entry after this one by the rules of its cluster version; it never falls."""
         version = decode_version(entry.record, HEADER_BYTES)
         if (flaw := too_new(version)) is not None:
@@ -472,7 +472,7 @@ class ApplyGroup:
                 keys.append((None if family is None else family.current, key, binding))
         return (yield from self._staged_lifetimes().refusal(keys)) if keys else None
 
-    def _bind(self, effect: _Effect, entry: Entry) -> Generator[None, None, None]:
+    def _bind(self, effect: _Effect, entry: Entry) -> Generator[None]:
         """Note when the keys of a commit end, whose rows are staged."""
         net, bindings = effect.net, effect.bindings
         lifetimes, version = self._staged_lifetimes(), entry.record[_INDEX_AT:_INDEX_END]
@@ -506,7 +506,7 @@ class ApplyGroup:
         self._count_ended(lifetimes.keys_expired - before)
         return refusal
 
-    def _expire(self, entry: Entry) -> Generator[None, None, None]:
+    def _expire(self, entry: Entry) -> Generator[None]:
         """Delete what has run out, at the version of this entry."""
         lifetimes = self._staged_lifetimes()
         before = lifetimes.keys_expired
@@ -693,7 +693,7 @@ class ApplyGroup:
             self._staged_clears.append(clear)
         self.full = True
 
-    def _put_rows(self, index: Index, version: bytes, net: Net) -> Generator[None, None, None]:
+    def _put_rows(self, index: Index, version: bytes, net: Net) -> Generator[None]:
         """Stage the rows of each key's net effect: a value, or None for a delete."""
         left = iter(net.items())
         while some := list(islice(left, SLICE_WORK)):

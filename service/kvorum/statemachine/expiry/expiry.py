@@ -28,7 +28,7 @@ from bisect import bisect_right
 from functools import lru_cache
 from itertools import islice, repeat
 from math import inf
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, EXACT, RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
@@ -178,7 +178,7 @@ def _stored_backlog(view: View, end: bytes) -> Backlog:
     return Backlog(0, 0)
 
 
-_Ending: TypeAlias = tuple[bytes, bytes]
+type _Ending = tuple[bytes, bytes]
 """Family id and key of one whose lease or time has ended, and the version that bound it; a later write spares it."""
 
 
@@ -601,7 +601,7 @@ class StagedLifetimes:
             return CLOCK_STEP_MS
         return time_ms - self._clock_at_ms
 
-    def _look(self, lease_id: Index, count: int) -> Generator[None, None, None]:
+    def _look(self, lease_id: Index, count: int) -> Generator[None]:
         """Look at the next keys of a lease, and forget those that somebody has written since."""
         lease = self._lease(lease_id)
         assert lease is not None
@@ -623,7 +623,7 @@ class StagedLifetimes:
 
     # --- what ends ----------------------------------------------------------------------------------------------------
 
-    def expire(self, expiry: Expiry, version: bytes, time_ms: int) -> Generator[None, None, None]:
+    def expire(self, expiry: Expiry, version: bytes, time_ms: int) -> Generator[None]:
         """Apply an EXPIRY entry; yields where the caller may serve others."""
         ending: list[_Ending] = []
         for lease_id in expiry.leases:
@@ -704,7 +704,7 @@ class StagedLifetimes:
         self._looked_to = self._due_end()
         return due
 
-    def _end_lease(self, lease_id: Index, ending: list[_Ending]) -> Generator[None, None, None]:
+    def _end_lease(self, lease_id: Index, ending: list[_Ending]) -> Generator[None]:
         """Forget a lease, and add its keys to those that end."""
         self._leases[lease_id] = None
         self._count -= 1

@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from itertools import chain
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.operations import DEFAULT_FAMILY_NAME, KeyRange, merged
 from kvorum.core.steps import finished
@@ -45,7 +45,7 @@ CHANGE_BYTES: Final = 300
 _SET: Final = KIND_SET[0]
 _CLEAR: Final = KIND_CLEAR[0]
 
-WatchedRange: TypeAlias = tuple[bytes, bytes, bytes | None]
+type WatchedRange = tuple[bytes, bytes, bytes | None]
 """Family, first key, and the key after the last one; None: up to the end of the family."""
 
 

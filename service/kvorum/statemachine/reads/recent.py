@@ -213,7 +213,7 @@ class RecentChanges(Changes):
                 self.size -= stretches.popleft().size
                 self.above = stretches[0].first
 
-    def reach(self, view: View, version: Index) -> Generator[None, None, None]:
+    def reach(self, view: View, version: Index) -> Generator[None]:
         """
         Have all changes above a version, also those applied before this process began; nothing may be asked earlier.
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 import struct
 from heapq import merge
 from itertools import chain
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import LocalError
 from kvorum.statemachine.rows.layout import (
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import View
     from kvorum.statemachine.rows.layout import Use
 
-_Head: TypeAlias = tuple[int, int, int, int]
+type _Head = tuple[int, int, int, int]
 _CLIENT_AT: Final = len(SESSION_PREFIX)
 _ROW_AT: Final = len(PLAIN_LENGTH)
 """Where the outcome begins in its slot."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 import contextlib
 import struct
 from itertools import islice
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.statemachine.reads.clears import history_stretch, key_lengths
@@ -56,7 +56,7 @@ _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 _COUNT: Final = struct.Struct(">QQQ")
 """Bytes, records, and the version up to which clears are counted; the key of the next changes row follows."""
 
-_Changes: TypeAlias = "list[tuple[Index, bytes]]"
+type _Changes = list[tuple[Index, bytes]]
 """Version and key of change records."""
 
 

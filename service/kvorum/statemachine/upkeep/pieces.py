@@ -14,7 +14,7 @@ from hashlib import sha256
 from heapq import merge
 from itertools import chain, takewhile
 from operator import eq
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.statemachine.expiry.expiry import ROWS
 from kvorum.statemachine.reads.clears import CLEAR_PREFIX, CLEAR_PREFIX_END
@@ -60,7 +60,7 @@ OBJECT_BYTES: Final = 100
 
 _pack_sizes: Final = struct.Struct(">II").pack
 
-_Rows: TypeAlias = "Iterator[tuple[bytes, bytes | None]]"
+type _Rows = Iterator[tuple[bytes, bytes | None]]
 """Rows in the order of their keys. A key with None only says that the walk has passed all lower keys."""
 
 

@@ -15,7 +15,7 @@ import threading
 from collections import deque
 from functools import partial
 from queue import SimpleQueue
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.entries import EntryKind, HardState
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
@@ -51,9 +51,9 @@ SPACE_RETRY_S: Final = 0.5
 """Pause between two attempts while the disk is full: soon enough for an operator, rare enough for the log."""
 _FULL: Final = frozenset({errno.ENOSPC, errno.EDQUOT})
 
-_Append: TypeAlias = "tuple[Ticket, HardState | None, EntryBatch | None]"
-_Configurations: TypeAlias = "list[tuple[Index, bytes]]"
-_Placement: TypeAlias = "tuple[Segment, int, int, Index, Index, Index, Index | None]"
+type _Append = tuple[Ticket, HardState | None, EntryBatch | None]
+type _Configurations = list[tuple[Index, bytes]]
+type _Placement = tuple[Segment, int, int, Index, Index, Index, Index | None]
 """Segment, offset, end, lowest, last and highest index of a durable group, and the base if it resets the log."""
 
 
@@ -80,7 +80,7 @@ class _Reset(NamedTuple):
         state.configurations = [(self.configuration.index, self.configuration.record)]
 
 
-_Work: TypeAlias = "_Append | _Reset | list[Segment] | Segment"
+type _Work = _Append | _Reset | list[Segment] | Segment
 """For the thread: something to write, segments to delete, or a segment to end."""
 
 

@@ -12,7 +12,7 @@ import fcntl
 import os
 import secrets
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum.storage.ownership import sync_directory
 from kvorum.storage.pin import DirectoryLostError, leads_to
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
     from kvorum.storage.pin import Pin
 
-T = TypeVar("T")
 
 _FULL_SYNC: Final[int] = getattr(fcntl, "F_FULLFSYNC", 0)
 
@@ -108,7 +107,7 @@ def pinned(pin: Pin) -> SystemCalls:
     """The real calls for a log in an open data directory. They never reach a directory that has taken its place."""
     newest: list[tuple[Path, os.stat_result]] = []
 
-    def routed(call: Callable[..., T]) -> Callable[..., T]:
+    def routed[T](call: Callable[..., T]) -> Callable[..., T]:
         def by_route(path: Path, *arguments: int) -> T:
             try:
                 return call(pin.route(path), *arguments)

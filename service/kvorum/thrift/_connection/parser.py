@@ -15,7 +15,7 @@ number of values at a time.
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import TYPE_CHECKING, Final
 
 from kvorum.thrift.adapter.call import AbsentRequestCall
 from kvorum.thrift.protocol import codec
@@ -25,7 +25,7 @@ from kvorum.thrift.routes import NAME_AT, NAME_LENGTH_AT
 if TYPE_CHECKING:
     from kvorum.thrift.routes import Route, Routes
 
-Parsed: TypeAlias = "tuple[Route, bytes, codec.Request, int]"
+type Parsed = tuple[Route, bytes, codec.Request, int]
 """A request's route, its raw sequence id, its fields, and the bytes of memory that the fields take."""
 
 SCAN_STEPS: Final = 1000

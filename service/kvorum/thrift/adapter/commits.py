@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.cluster_version import EXACT
 from kvorum.core.codec import STEP_ITEMS, encode_commit
@@ -88,9 +88,8 @@ _LAST: Final = STEP_ITEMS - 1
 _new: Final = tuple.__new__
 """Makes a named tuple in half the time of its constructor."""
 
-_Numbered: TypeAlias = "list[tuple[int, Request]]"
+type _Numbered = list[tuple[int, Request]]
 """Operations with their positions in the commit."""
-T = TypeVar("T")
 
 
 class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTarget.COMMIT):
@@ -275,7 +274,7 @@ def _pattern(name: bytes, family: bytes, lease_id: int | None, ttl_ms: int | Non
     return bind_checked(Mutation(_KINDS[name], checked_family(family), b""), lease_id, ttl_ms)
 
 
-def _each(work: Callable[[int, Request], T], items: Iterable[tuple[int, Request]]) -> Steps[tuple[T, ...]]:
+def _each[T](work: Callable[[int, Request], T], items: Iterable[tuple[int, Request]]) -> Steps[tuple[T, ...]]:
     """What the work makes of each item and its position."""
     made = []
     for done, (i, item) in enumerate(items):

@@ -20,7 +20,7 @@ def checked_point(history: bytes) -> tuple[Index, Term, int]:
     """The version, the term and the term's number that a request names."""
     try:
         return _POINT.unpack(binascii.unhexlify(history))
-    except (binascii.Error, struct.error):
+    except binascii.Error, struct.error:
         refuse(ErrorCode.INVALID_ARGUMENT, "history is not what a node has sent; pass it on unchanged")
 
 

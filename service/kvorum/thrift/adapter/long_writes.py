@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from kvorum.thrift.adapter.call import WriteCall
 
@@ -14,8 +14,7 @@ if TYPE_CHECKING:
 
 _DONE: Final = object()
 
-T = TypeVar("T")
-Steps: TypeAlias = "Generator[None, None, T]"
+type Steps[T] = Generator[None, None, T]
 """Work that yields where others may be served, and returns what it has made."""
 
 

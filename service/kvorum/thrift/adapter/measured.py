@@ -8,7 +8,7 @@ happens, so a long scan shows while it runs. A large or slow event is always boo
 from __future__ import annotations
 
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum.core.errors import ErrorCode
 from kvorum.thrift.adapter.call import Call, WriteCall
@@ -23,8 +23,6 @@ if TYPE_CHECKING:
 
 LARGE_BYTES: Final = 64 * 1024
 SLOW_S: Final = 0.0005
-
-CallType = TypeVar("CallType", bound=type[Call])
 
 
 class _Measured(Call):
@@ -121,7 +119,7 @@ class _MeasuredWrite(_Measured):
 
 
 @cache
-def measured(plain: CallType) -> CallType:
+def measured[CallType: type[Call]](plain: CallType) -> CallType:
     """The subclass that does the same, and books its events."""
     events = _MeasuredWrite if issubclass(plain, WriteCall) else _MeasuredRead
     return cast("CallType", type(f"Measured{plain.__name__}", (events, plain), {"plain": plain}))

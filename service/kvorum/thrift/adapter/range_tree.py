@@ -8,12 +8,11 @@ from __future__ import annotations
 
 from bisect import bisect_right, insort
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-Owner = TypeVar("Owner")
 
 CHILDREN_MAX: Final = 16
 _BEGIN: Final = attrgetter("begin")
@@ -21,7 +20,7 @@ _END: Final = attrgetter("end")
 _NO_CHILDREN: Final[list[Any]] = []
 
 
-class Span(Generic[Owner]):
+class Span[Owner]:
     """A range with its owner, or a node that covers the spans of its children."""
 
     __slots__ = ("begin", "children", "end", "owner", "parent")
@@ -32,7 +31,7 @@ class Span(Generic[Owner]):
         self.parent: Span[Owner] | None = None
 
 
-class RangeTree(Generic[Owner]):
+class RangeTree[Owner]:
     """See the module text."""
 
     def __init__(self) -> None:
@@ -81,11 +80,11 @@ class RangeTree(Generic[Owner]):
             yield span.owner
 
 
-def _bounds(children: list[Span[Owner]]) -> tuple[bytes, bytes]:
+def _bounds[Owner](children: list[Span[Owner]]) -> tuple[bytes, bytes]:
     return children[0].begin, max(map(_END, children))
 
 
-def _node_of(children: list[Span[Owner]]) -> Span[Owner]:
+def _node_of[Owner](children: list[Span[Owner]]) -> Span[Owner]:
     node: Span[Owner] = Span(*_bounds(children))
     node.children = children
     for child in children:

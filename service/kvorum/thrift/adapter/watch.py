@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WATCH_RANGES_MAX
@@ -42,7 +42,6 @@ FIRST_STEP_BYTES: Final = 16 * 1024
 STEP_EVENTS: Final = 64
 """Events of one step, most of which need a look into the store: half a millisecond."""
 
-Successor = TypeVar("Successor")
 
 _NO_STEPS: Final[Iterator[float]] = iter(())
 
@@ -155,7 +154,7 @@ class WatchCall(ReadCall, method="watch"):
         else:
             self.connection.shared_watches().take(self)
 
-    def hand_on(self, kind: Callable[[WatchCall, Any], Successor], group: object) -> Successor:
+    def hand_on[Successor](self, kind: Callable[[WatchCall, Any], Successor], group: object) -> Successor:
         """Make the call that goes on for this one among the connection's shared watches."""
         return kind(self, group)
 

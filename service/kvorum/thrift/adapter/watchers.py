@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from operator import methodcaller
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.statemachine.reads.feed import Commits
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from kvorum.thrift.adapter.ports import AppliedState, Routing
     from kvorum.thrift.adapter.selections import Watcher
 
-Member = TypeVar("Member")
 
 RECENT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Memory of the newest changes and of the events made of them."""
@@ -65,7 +64,7 @@ _STOPPING: Final = Refusal(ErrorCode.UNAVAILABLE, "this node is shutting down; w
 _NO_MEMORY: Final = "watches wait because this node has no memory for them; watch less, or on more nodes"
 
 
-def remaining(members: Collection[Member]) -> Iterator[Member]:
+def remaining[Member](members: Collection[Member]) -> Iterator[Member]:
     """The present members in their order, but for those that leave before it is their turn."""
     left = [*members][::-1]
     while left:  # a loop over the list would free all its members at once, in the end

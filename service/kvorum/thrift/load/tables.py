@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from heapq import nlargest
 from operator import add
-from typing import TYPE_CHECKING, Any, Final, Generic, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -17,8 +17,6 @@ KEYS_KEPT: Final = 50
 
 SPARE_ROWS: Final = 1000
 """New rows between two cuts of a table. A hot key gets its lead over the others within so many."""
-
-Name = TypeVar("Name")
 
 
 class Client(NamedTuple):
@@ -48,7 +46,7 @@ class Figures(NamedTuple):
     connections: float = 0
 
 
-class Table(Generic[Name]):
+class Table[Name]:
     """Sums by name. A row that is cut begins again at zero, so a cut never makes a sum too large."""
 
     def __init__(self, kept: int) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections import namedtuple
 from functools import cache
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final
 
 from thriftpy2 import protocol
 from thriftpy2.thrift import TApplicationException
@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 
     from kvorum.thrift.protocol.scanner import Scanner
 
-Fields: TypeAlias = dict[str, object]
+type Fields = dict[str, object]
 
-Request: TypeAlias = Any
+type Request = Any
 """
 A request, or a struct in one of its lists: an instance of `tuple_type`.
 

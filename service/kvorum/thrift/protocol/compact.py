@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Generator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvorum.thrift.protocol.scanner import (
     BOOL,
@@ -67,7 +67,7 @@ _VARINT_BYTES_MAX: Final = 10
 _i16: Final = struct.Struct(">h")
 _i32: Final = struct.Struct(">i")
 
-Steps: TypeAlias = Generator[int, None, None]
+type Steps = Generator[int]
 
 
 class Feed:

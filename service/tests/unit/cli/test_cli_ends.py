@@ -44,12 +44,12 @@ def test_help_lists_the_exit_codes_of_its_command_and_no_value_for_a_flag(path):
     assert "<bool>" not in shown
 
 
-def test_interrupt_while_a_class_is_made_is_no_traceback():
-    """A command spends its first half second importing, and Python 3.11 makes a RuntimeError of Ctrl-C there."""
+def test_interrupt_that_leaves_a_lock_released_is_no_traceback():
+    """The end of the `with` then raises a RuntimeError."""
     script = (
-        "import signal, kvorum.cli.commands\n"
-        "class Field:\n def __set_name__(*_): signal.default_int_handler(2, None)\n"
-        "kvorum.cli.commands.app = lambda **_: type('Any', (), {'field': Field()})\n"
+        "import threading, kvorum.cli.commands\n"
+        "def app(**_):\n with (lock := threading.Lock()): lock.release(); raise KeyboardInterrupt\n"
+        "kvorum.cli.commands.app = app\n"
         "kvorum.cli.main()"
     )
     ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)

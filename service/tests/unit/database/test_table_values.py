@@ -15,6 +15,7 @@ import pytest
 import kvorum
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
+type Amount = int | None
 
 
 class Level(enum.Enum):
@@ -125,6 +126,7 @@ def test_field_that_the_class_computes_is_indexed(db):
     ("annotation", "right", "wrong"),
     [
         (NewType("UserId", int), 2, "2"),
+        (Amount, 2, "2"),
         (pydantic.PositiveInt | None, 2, "2"),
         (Literal[1, 2], 2, "2"),
         (Level, Level.LOW, "LOW"),

@@ -112,7 +112,7 @@ def test_workflow_runs_all_suites():
     (matrix,) = re.findall(r"part: \[(.*)\]", (ROOT / ".github/workflows/ci.yml").read_text())
     of_each_change = re.findall(r"^(?:NARROW|WIDE)=\((.*)\)", (ROOT / ".ci/run").read_text(), re.MULTILINE)
 
-    wanted = {*" ".join(of_each_change).split(), "test", "rest", "extended", "newest", "oldest", "languages"}
+    wanted = {*" ".join(of_each_change).split(), "test", "rest", "extended", "oldest", "languages"}
     assert wanted <= set(matrix.split(", ")) <= set(output(".ci/run", "--list").split())
 
 

@@ -41,7 +41,7 @@ async def _try_in_reserve(commit: Callable[[], Awaitable[bool]]) -> bool | None:
     try:
         with Reserved("sessions"):
             return await commit()
-    except (QuotaExceededError, TooLargeError):
+    except QuotaExceededError, TooLargeError:
         return None
 
 

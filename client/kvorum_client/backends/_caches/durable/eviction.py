@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import itertools
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client.backends._caches.durable.budget import SMALL_BYTES, TINY_BYTES
 from kvorum_client.backends._caches.durable.ledger import Ledger, size_of
@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvorum_client.backends.values import Head, Name, Values
     from kvorum_client.database import AsyncTransaction
 
-Strays: TypeAlias = tuple[str, Any]
+type Strays = tuple[str, Any]
 """Where to search for entries without a row, as releases before 0.7.0 write them: how the cache's names begin, and the
 pattern of the sessions among them."""
 
