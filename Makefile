@@ -133,7 +133,7 @@ $(<D)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps -
 tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards $(2)
 endef
 
-$(FRAMEWORKS)/django/.ready: $(FRAMEWORKS)/.ready
+$(sort $(FRAMEWORKS)/django/.ready $(OLDEST)/django/.ready): %/django/.ready: %/.ready
 	@$(call unpack,django,'*/tests/cache' '*/tests/sessions_tests')
 	@touch $@
 
@@ -169,14 +169,14 @@ $(CELERY)/source/.ready: $(CELERY)/.ready
 	@sed -i 's/ret = inspect.scheduled()/sleep(1); &/' $(@D)/t/integration/test_inspect.py
 	@touch $@
 
-old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(FRAMEWORKS_SUITES) $(CELERY)/.ready ## run the previous release's guides against HEAD
+old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(OLDEST)/django/.ready $(FRAMEWORKS_SUITES) $(CELERY)/.ready ## run the previous release's guides against HEAD
 	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(TESTS)
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.27, Node.js 26 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
 
 OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
-OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface channels_layer django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
+OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface channels_layer django_suites django_own_tasks key_value_backend langgraph_backend limits_backend)
 # The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.

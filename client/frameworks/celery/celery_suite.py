@@ -7,7 +7,6 @@ import re
 import sys
 import tempfile
 import time
-import types
 from collections.abc import Iterator
 from importlib.metadata import version
 from pathlib import Path
@@ -31,7 +30,6 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(tryfirst=True)
 def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     """Give each process a subspace and a Redis of its own, before their conftest.py falls back to default ports."""
-    sys.modules["pytest_subtests"] = types.ModuleType("pytest_subtests")  # Celery 5.3 imports what pytest has itself
     if not (shard := os.environ.get("PYTEST_XDIST_WORKER")):
         _start_servers(early_config)
     node, *ports = os.environ["SUITE_SERVERS"].split()
@@ -39,7 +37,7 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
     url = f"redis://127.0.0.1:{port}/0" if early_config.known_args_namespace.on_redis else f"{node}/{port}"
     os.environ.update(TEST_BROKER=url, TEST_BACKEND=url, CELERY_BROKER_URL=url, C_FORCE_ROOT="1")
     os.environ.update(REDIS_HOST="127.0.0.1", REDIS_PORT=port, WORKER_LOGLEVEL="INFO")
-    # The tests of Celery 5.3 know only the default port, and block for longer than a newer redis-py allows.
+    # Some of their tests know only the default port, and block for longer than a newer redis-py allows.
     redis.StrictRedis = functools.partial(redis.Redis, port=port, socket_timeout=None)
 
 

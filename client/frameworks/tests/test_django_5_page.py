@@ -11,6 +11,7 @@ import pytest
 from django.core.management import call_command
 
 import kvorum
+from tests.support.django_mail import mail_settings
 from tests.support.markdown import blocks
 
 PAGE = (Path(__file__).parents[3] / "docs/tasks/django.md").read_text(encoding="utf-8")
@@ -36,7 +37,7 @@ def site(tmp_path, monkeypatch):
     call_command("startproject", "mysite", os.curdir)
     (tmp_path / "news").mkdir()
     (tmp_path / "news/__init__.py").touch()
-    mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
+    mails = "".join(f"{name} = {value!r}\n" for name, value in mail_settings("filebased", file_path="mails").items())
     files = [(block.file, block.text) for block in blocks(PAGE, "py") if not block.file.startswith("shop/")]
     for name, text in [*files, ("mysite/settings.py", mails)]:
         with (tmp_path / name).open("a", encoding="utf-8") as file:

@@ -92,7 +92,7 @@ class TestLimits:
 
 def test_replicas_of_flask_and_of_fastapi_answer_429_together(uri):
     """Each has a limiter of its own."""
-    import slowapi  # noqa: PLC0415 - `make oldest` has no FastAPI, which needs a newer pydantic
+    import slowapi  # noqa: PLC0415 - `make oldest` has no FastAPI
     from fastapi import FastAPI, Request  # noqa: PLC0415
     from fastapi.testclient import TestClient  # noqa: PLC0415
 

@@ -53,7 +53,8 @@ def _require_login(folder: Path) -> str:
     """Write a ServiceAccount's token, and the files with which nodes check it. Returns the nodes' settings."""
     key = rsa.generate_private_key(65537, 2048)
     claims = {"iss": "bench", "aud": "kvorum", "sub": "system:serviceaccount:bench:web", "exp": time.time() + 86_400}
-    (folder / "token").write_text(jwt.encode(claims, key, "RS256", {"kid": "bench"}))
+    signer = jwt.PyJWK(jwt.algorithms.RSAAlgorithm.to_jwk(key, as_dict=True))
+    (folder / "token").write_text(jwt.encode(claims, signer, "RS256", {"kid": "bench"}))
     public = jwt.algorithms.RSAAlgorithm.to_jwk(key.public_key(), as_dict=True)
     (keys := folder / "keys.json").write_text(json.dumps({"keys": [{"kid": "bench", "alg": "RS256", **public}]}))
     (users := folder / "users.toml").write_text(USERS)

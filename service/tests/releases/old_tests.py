@@ -26,11 +26,13 @@ SUITES = (
     Suite(".venv", ("service/tests/process/test_manual.py", "service/tests/process/test_thrift_page.py")),
     Suite(
         "build/frameworks",
-        tuple(
-            f"client/frameworks/tests/test_{name}_page.py"
-            for name in ("django_5", "flask_fastapi", "frameworks", "hooks")
-        ),
+        tuple(f"client/frameworks/tests/test_{name}_page.py" for name in ("flask_fastapi", "frameworks", "hooks")),
         ("-p", "no:django", "-o", "pythonpath=service client build/frameworks/django/tests"),
+    ),
+    Suite(
+        "build/oldest",  # has Django 5.2
+        ("client/frameworks/tests/test_django_5_page.py",),
+        ("-o", "pythonpath=service client build/oldest/django/tests"),
     ),
     Suite(
         "build/celery",

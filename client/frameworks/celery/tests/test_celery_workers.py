@@ -119,7 +119,7 @@ def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
         connection.Producer().publish([[], {}, {}], routing_key="celery", headers={"task": "jobs.add"})  # no id
     site.worker("prefork")
     stubborn.get(60)
-    exit_is_a_death = hasattr(Request, "_worker_lost_info")  # Celery 5.3 acks such a task as failed, on any broker
+    exit_is_a_death = hasattr(Request, "_worker_lost_info")  # Celery 5.6 acks such a task as failed, on any broker
     site.until(lambda: survey(site) == (0, 0, 2 + exit_is_a_death), timeout_s=120)
     assert [site.notes("begin").count(how) for how in ("crash", "exit")] == [2, 1 + exit_is_a_death]
 
@@ -145,7 +145,6 @@ def test_a_task_that_has_not_begun_collects_no_further_deaths(node, url, make_si
     assert [each.deaths for each in entries(("queue", "celery", READY))] == [2, 1]
 
 
-@pytest.mark.skipif(celery.VERSION < (5, 6), reason="the setting came with Celery 5.6")
 def test_without_prefetch_a_busy_worker_takes_nothing(url, make_site):
     """With ``worker_disable_prefetch``."""
     site = make_site(url, worker_disable_prefetch=True)

@@ -22,7 +22,6 @@ def versions(requirements, operator):
 def test_oldest_lock_holds_each_library_at_its_lower_bound():
     """The libraries of the client and of every extra; one without a bound fails too."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
-    del project["optional-dependencies"]["tables"]  # it needs a newer pydantic than the server
     bounds = versions(chain(project["dependencies"], *project["optional-dependencies"].values()), ">=")
     lines = (ROOT / ".ci/requirements-oldest.lock").read_text(encoding="utf-8").splitlines()
     locked = versions((line for line in lines if line[:1].isalpha()), "==")

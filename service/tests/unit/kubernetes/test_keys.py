@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import time
 
-import jwt
 import pytest
+from jwt.utils import base64url_encode
 
 from kvorum.kubernetes import keys as module
 from kvorum.kubernetes import reviews
@@ -37,7 +37,7 @@ def test_valid_token_names_its_account(accounts) -> None:
 def test_other_tokens_are_refused_with_a_reason(accounts) -> None:
     """Also those by which programs have been deceived: without a signature, or with a shared secret."""
     body = token().split(".")[1]
-    unsigned = jwt.encode({"iss": ISSUER}, "", "none", {"kid": "1"}).split(".")[0] + f".{body}."
+    unsigned = base64url_encode(b'{"alg":"none","kid":"1"}').decode() + f".{body}."
     for shown, reason in (
         (token(exp=int(time.time()) - 60), "has expired"),
         (token(aud="https://kubernetes.default.svc"), "audience 'kvorum'"),

@@ -25,4 +25,5 @@ def token(key: Any = FIRST, kid: str = "1", algorithm: str = "RS256", **claims: 
         "sub": "system:serviceaccount:shop:web",
         "kubernetes.io": {"namespace": "shop"},
     }
-    return jwt.encode({**said, **claims}, key, algorithm, {"kid": kid})
+    signer = jwt.PyJWK(jwt.get_algorithm_by_name(algorithm).to_jwk(key, as_dict=True), algorithm)
+    return jwt.encode({**said, **claims}, signer, algorithm, {"kid": kid})

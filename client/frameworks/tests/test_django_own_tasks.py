@@ -1,9 +1,10 @@
-"""Django 5.2 has no django.tasks, but can run kvorum's own. `make django` tests the rest."""
+"""kvorum's own tasks in Django, which `make oldest-rest` also runs on 5.2. `make django` tests django.tasks."""
 
 import os
 import subprocess
 import sys
 
+import django
 from django.core import mail
 from django.db import transaction
 from django.test import override_settings
@@ -11,7 +12,9 @@ from django.test import override_settings
 import kvorum
 from kvorum_client.tasks.django import site_tasks
 from kvorum_client.tasks.django.checks import check_settings
+from tests.support.django_mail import mail_settings
 
+BACKEND = "kvorum_client.tasks.django.KvorumBackend"
 SITE = """
 from django.db import connection
 from kvorum_client.tasks.django import site_tasks
@@ -27,7 +30,7 @@ def test_the_command_runs_what_was_enqueued_on_commit(tmp_path):
     settings = {
         "INSTALLED_APPS": ["kvorum_client.tasks.django"],
         "DATABASES": {"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
-        "TASKS": {"default": {"OPTIONS": {"URL": f"file:{tmp_path}/data?timeout=60"}}},
+        "TASKS": {"default": {"BACKEND": BACKEND, "OPTIONS": {"URL": f"file:{tmp_path}/data?timeout=60"}}},
     }
     (tmp_path / "settings.py").write_text("".join(f"{name} = {value!r}\n" for name, value in settings.items()))
     (tmp_path / "jobs.py").write_text(SITE)
@@ -49,8 +52,8 @@ def test_defaults_apply_and_a_dead_letter_is_mailed_to_the_admins(kvorum_tasks, 
     monkeypatch.setattr(mail, "outbox", [], raising=False)
     with override_settings(
         TASKS={"default": {"OPTIONS": {"DEFAULTS": {"attempts": 2, "keep": 60}}}},
-        ADMINS=[("Ops", "ops@example.com")],
-        EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend",
+        ADMINS=["ops@example.com"] if django.VERSION >= (6,) else [("Ops", "ops@example.com")],
+        **mail_settings("locmem"),
     ):
         task = site_tasks().task(name="divide", keep=5)(lambda by: 1 / by)
         task.enqueue(0)
