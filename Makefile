@@ -170,7 +170,7 @@ $(CELERY)/source/.ready: $(CELERY)/.ready
 	@touch $@
 
 old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(OLDEST)/django/.ready $(FRAMEWORKS_SUITES) $(CELERY)/.ready ## run the previous release's guides against HEAD
-	@cd service && ../$(BIN)/python -m tests.releases.old_tests $(TESTS)
+	@cd service && $(abspath $(BIN))/python -m tests.releases.old_tests $(TESTS)
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.27, Node.js 26 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)

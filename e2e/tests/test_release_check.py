@@ -90,7 +90,7 @@ def test_missed_time_is_reported_and_repeats_nothing(checkout):
     [
         ("release-trials", "sick", "sick"),
         ("release-check", "django", "django"),
-        ("release-check", "test", "test newest"),
+        ("release-check", "test", "test"),
         ("release-check", "old-tests", "previous"),
         ("release-check", "crash", "crash"),
     ],

@@ -234,7 +234,7 @@ def state():
         "signals": [signal.getsignal(number) for number in signal.valid_signals()],
         "wakeup": (signal.set_wakeup_fd(-1), signal.pthread_sigmask(signal.SIG_BLOCK, ())),
         "gc": (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count(), gc.callbacks[:]),
-        "loop policy": asyncio.get_event_loop_policy(),
+        "loop policy": asyncio.events._get_event_loop_policy(),
         "metrics": [metric.name for metric in prometheus_client.REGISTRY.collect()],
         "limits": (resource.getrlimit(resource.RLIMIT_NOFILE), sys.getrecursionlimit(), socket.getdefaulttimeout()),
         "system": (os.umask(0o027), os.nice(0), os.getcwd(), dict(os.environ)),

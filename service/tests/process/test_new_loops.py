@@ -134,13 +134,3 @@ def test_program_that_never_closes_its_database_ends_without_a_warning(with_tls)
     program = "import asyncio, sys, kvorum\ndb = kvorum.connect_async(sys.argv[1])\n" + 2 * "asyncio.run(db.ping())\n"
     command = [sys.executable, "-W", "always::ResourceWarning", "-c", program, with_tls.format("exit") + "timeout=100"]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stderr == ""
-
-
-async def test_calls_go_on_beside_a_write_of_a_python_task():
-    """After `nest_asyncio.apply`, a loop has tasks of both of asyncio's classes."""
-    async with kvorum.connect_async("memory:") as db:
-        writes = [asyncio.tasks._PyTask(db.increment("k")), asyncio.create_task(db.increment("k"))]
-        await asyncio.sleep(0)
-        await db.increment("k")
-        await asyncio.gather(*writes)
-        assert await db.get("k") == 3

@@ -141,7 +141,8 @@ def signature(function):
         each.replace(annotation=each.empty, default=each.default if isinstance(each.default, plain) else ...)
         for each in found.parameters.values()
     ]
-    awaited = inspect.iscoroutinefunction(function) or re.match("Awaitable|Coroutine", str(found.return_annotation))
+    is_async = inspect.iscoroutinefunction(function) or inspect.iscoroutinefunction(inspect.unwrap(function))
+    awaited = is_async or re.match("Awaitable|Coroutine", str(found.return_annotation))
     return "async " * bool(awaited) + re.sub("<class '(.*?)'>", r"\1", str(inspect.Signature(parameters)))
 
 
