@@ -179,7 +179,6 @@ class Hook(NamedTuple):
     """Attributes of that object; for a function, the names and texts in its code."""
     loss: str
     """What fails without it."""
-    since: tuple[int, int] = (5, 3)
 
 
 _REQUEST: Final = "celery.worker.request:Request"
@@ -204,7 +203,7 @@ HOOKS: Final = (
     Hook("celery.worker.consumer.mingle:Mingle.compatible_transports", (DRIVER_TYPE,), "workers don't mingle"),
     Hook("celery.worker.consumer.gossip:Gossip.compatible_transports", (DRIVER_TYPE,), "workers don't gossip"),
     Hook("celery.events.event:get_exchange", (DRIVER_TYPE, "fanout"), "events are stored in queues"),
-    Hook("celery.worker.consumer.tasks:Tasks.start", ("can_consume", DRIVER_TYPE), "workers always prefetch", (5, 6)),
+    Hook("celery.worker.consumer.tasks:Tasks.start", ("can_consume", DRIVER_TYPE), "workers always prefetch"),
     Hook("celery.result:AsyncResult", ("_maybe_set_cache", "_parents"), _NO_RESULTS),
     Hook("celery.result:AsyncResult._maybe_set_cache", ("_set_cache",), _NO_RESULTS),
     Hook("celery.result:AsyncResult._set_cache", ("_cache",), _NO_RESULTS),
@@ -247,8 +246,6 @@ def _is_readable(found: Any, package: str) -> bool:
 
 def lacks(hook: Hook) -> list[str]:
     """The parts of a hook that are known to be missing."""
-    if hook.since > celery.VERSION[:2]:
-        return []
     try:
         found = resolve_name(hook.place)
     except ImportError, AttributeError:

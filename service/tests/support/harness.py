@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import signal
+import urllib.error
 import urllib.request
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
@@ -433,8 +434,12 @@ def post(node: Node, action: str, content: dict[str, object]) -> dict[str, Any]:
         {"Content-Type": "application/json"},
         method="POST",
     )
-    with urllib.request.urlopen(request, timeout=60) as response:
-        found: dict[str, Any] = json.load(response)
+    try:
+        with urllib.request.urlopen(request, timeout=60) as response:
+            found: dict[str, Any] = json.load(response)
+    except urllib.error.HTTPError as refusal:
+        refusal.close()
+        raise
     return found
 
 

@@ -4,16 +4,13 @@ import ast
 import functools
 from pathlib import Path
 
-import celery
 import pytest
 from celery.app import trace
 
 from kvorum_client.celery import _insides
 
-HOOKS = [hook for hook in _insides.HOOKS if hook.since <= celery.VERSION[:2]]
 
-
-@pytest.mark.parametrize("hook", HOOKS, ids=lambda hook: hook.place)
+@pytest.mark.parametrize("hook", _insides.HOOKS, ids=lambda hook: hook.place)
 def test_a_hook_is_there_and_its_loss_would_be_noticed(hook):
     """Whether a part of it is renamed, or the whole has moved."""
     assert _insides.lacks(hook) == []
@@ -29,7 +26,7 @@ def closure(function):
 @pytest.mark.parametrize("shows_original", [False, True])
 def test_a_tracers_wrapper_is_no_loss(monkeypatch, wrap, shows_original):
     """A real loss is named only if the wrapper leads to Celery's function."""
-    hook = next(hook for hook in HOOKS if hook.place.endswith(":build_tracer"))
+    hook = next(hook for hook in _insides.HOOKS if hook.place.endswith(":build_tracer"))
     wrapper = functools.update_wrapper(wrap(trace.build_tracer), trace.build_tracer)
     if not shows_original:
         del wrapper.__wrapped__

@@ -5,10 +5,8 @@ import os
 import signal
 import time
 
-import celery
 import psutil
 import pytest
-from celery.worker.request import Request
 from kombu.exceptions import OperationalError
 
 from kvorum.testing import wait_for
@@ -75,8 +73,7 @@ def test_a_worker_runs_tasks_obeys_and_reports(site, pool):
             site.release("a")
             while not {"worker-online", "task-started", "task-revoked", "worker-offline"} <= {*events}:
                 listening.drain_events(timeout=60)
-    may_drop_the_ack = pool == "gevent" and celery.VERSION < (5, 4)  # on any broker
-    site.until(lambda: survey(site) in {(5, 0, 0), (5 + may_drop_the_ack, 0, 0)})
+    site.until(lambda: survey(site) == (5, 0, 0))
     assert site.notes("begin") == ["a"]
 
 
@@ -119,9 +116,8 @@ def test_tasks_that_end_children_or_the_consumer_are_set_aside(url, make_site):
         connection.Producer().publish([[], {}, {}], routing_key="celery", headers={"task": "jobs.add"})  # no id
     site.worker("prefork")
     stubborn.get(60)
-    exit_is_a_death = hasattr(Request, "_worker_lost_info")  # Celery 5.6 acks such a task as failed, on any broker
-    site.until(lambda: survey(site) == (0, 0, 2 + exit_is_a_death), timeout_s=120)
-    assert [site.notes("begin").count(how) for how in ("crash", "exit")] == [2, 1 + exit_is_a_death]
+    site.until(lambda: survey(site) == (0, 0, 3), timeout_s=120)
+    assert [site.notes("begin").count(how) for how in ("crash", "exit")] == [2, 2]
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
