@@ -228,7 +228,7 @@ def _tests(work: Work) -> Catch | None:
                 self.text = " ".join(str(crash.message if crash else report.longrepr).split())
 
     listener = Listener()
-    options = ["-x", "-q", "--no-header", "-p", "no:cacheprovider", "-p", "no:randomly", "--hypothesis-seed=0"]
+    options = ["-x", "-q", "--no-header", "-p", "no:cacheprovider", "-p", "no:randomly"]
     # kvorum is a plugin of pytest, which would rewrite its assertions; here it is imported before, with the bug in it.
     options += ["-W", "ignore:Module already imported so cannot be rewritten:pytest.PytestAssertRewriteWarning"]
     before = Path.cwd()
