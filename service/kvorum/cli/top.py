@@ -61,6 +61,7 @@ _KEY_CELLS_MAX: Final = 60
 _KEY_CELLS_MIN: Final = 24
 _SPARED: Final = ("conns", "writes/s", "in B/s", "out B/s", "conflicts/s", "address", "calls/s")
 """A narrow terminal loses these columns, in this order, until the last column has `_KEY_CELLS_MIN` cells."""
+_MEASURING: Final = "measuring..."
 _URL: Final = url_option("Show only the calls for keys below the path of this URL. Default: all calls.")
 
 
@@ -114,10 +115,13 @@ def _print(target: Target, view: _View, found: dict[str, Any]) -> ExitCode:
 @contextlib.asynccontextmanager
 async def _looking(target: Target, prefix: bytes) -> AsyncIterator[Ask]:
     """Begin a look, and end it at Ctrl-C. After any other failure, the nodes end it by themselves."""
-    endpoints, look_id = read_endpoints(target.endpoints), secrets.randbits(63)
+    given, look_id = read_endpoints(target.endpoints), secrets.randbits(63)
+    found: list[str] = []  # the members that have answered last, so that the look outlives the given ones
 
     async def ask(*, is_last: bool = False) -> list[load.Report]:
-        return await load.ask(lambda endpoint: target.client([endpoint]), endpoints, look_id, prefix, is_last=is_last)
+        reports = await load.ask(lambda each: target.client([each]), given + found, look_id, prefix, is_last=is_last)
+        found[:] = (report.endpoint for report in reports if not isinstance(report.load, KvorumError))
+        return reports
 
     await ask()
     try:
@@ -144,7 +148,7 @@ async def _show_live(ask: Ask, home: bytes, view: _View) -> None:
     from rich.text import Text
 
     terminal = console()
-    with Live(Text("measuring..."), console=terminal, auto_refresh=False) as live:
+    with Live(Text(_MEASURING), console=terminal, auto_refresh=False) as live:
         live.refresh()
         while True:
             await asyncio.sleep(load.PAUSE_S)
@@ -152,7 +156,8 @@ async def _show_live(ask: Ask, home: bytes, view: _View) -> None:
             try:
                 sums.add(await ask())
                 found = sums.shown()
-                lines = [*_warnings(found, view.by), *view.lines(found, terminal.width)]
+                table = view.lines(found, terminal.width) if found["seconds"] else [_MEASURING]
+                lines = [*_warnings(found, view.by), *table]
             except PermissionDeniedError:
                 raise
             except KvorumError as problem:

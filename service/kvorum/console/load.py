@@ -19,7 +19,7 @@ from kvorum_client.errors import NotOfferedError
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from kvorum_client import KvorumClient, NodeStatus
 
@@ -37,6 +37,7 @@ KEYS_OF_CLIENT: Final = 3
 _RATES: Final = ("calls", "writes", "bytes_in", "bytes_out", "conflicts")
 _NO_COOKIE: Final = b"(hidden)\0"
 _OLD_NODE: Final = "it runs a release before 0.13.0, which does not measure"
+_LATE_NODE: Final = "it has begun to measure later than the other nodes"
 
 
 class Report(NamedTuple):
@@ -125,35 +126,46 @@ def _checked(answer: Answer, node_id: int, best: NodeStatus) -> Answer:
 
 
 class Sums:
-    """The reports of one or more calls of `ask`, added up. Keys are shown as a program at ``home`` writes them."""
+    """
+    The reports of one or more calls of `ask`, added up. Keys are shown as a program at ``home`` writes them.
+
+    All nodes count for the same time, so a client that moves to another node counts once.
+    """
 
     def __init__(self, home: bytes = b"") -> None:
         self._home = home
-        self._latest: list[Report] = []
-        self._seconds: dict[int | None, float] = defaultdict(float)
-        self._rows: dict[tuple[int | None, Client | None, str | None], Counter[str]] = defaultdict(Counter)
-        """By node, client and key. None stands for all clients, or all keys."""
+        self._seconds = 0.0
+        self._has_more_clients = False
+        self._nodes: dict[int | None, dict[str, Any]] = {}
+        """Each with its first problem."""
+        self._rows: dict[tuple[Client | None, str | None], Counter[str]] = defaultdict(Counter)
+        """By client and key. None stands for all clients, or all keys."""
 
     def add(self, reports: list[Report]) -> None:
-        """Add the reports of one `ask`."""
-        self._latest = reports
+        """Add the reports of one `ask`. A node that has missed the previous one reports a longer time than the rest."""
+        loads = [report.load for report in reports if not isinstance(report.load, KvorumError)]
+        seconds = min((load["seconds"] for load in loads if load["seconds"]), default=0.0)
+        self._seconds += seconds
         for row in self._rows.values():
             row["connections"] = 0
-        for _, node, load in reports:
-            if isinstance(load, KvorumError):
-                continue
-            self._seconds[node] += load["seconds"]
-            self._rows[node, None, None].update({"applying_s": load["applying_s"]})
-            for client, subject, figures in _rows_of(load):
-                key = subject and label(subject, self._home)
-                self._rows[node, client, key].update(dict(zip(load["columns"], figures, strict=True)))
+        for load in loads:
+            self._add_load(load, load["seconds"] and seconds / load["seconds"])
+        for endpoint, node, answer in reports:
+            problem = self._nodes.get(node, {}).get("problem") or _problem(answer, seconds)
+            self._nodes[node] = {"id": node, "endpoint": endpoint, "problem": problem}
+
+    def _add_load(self, load: dict[str, Any], share: float) -> None:
+        self._has_more_clients |= load["has_more_clients"]
+        self._rows[None, None].update({"applying_s": load["applying_s"] * share})
+        for client, subject, figures in _rows_of(load):
+            row = dict(zip(load["columns"], figures, strict=True))
+            self._rows[client, subject and label(subject, self._home)].update(_scaled(row, share))
 
     def _rates(self) -> dict[tuple[Client | None, str | None], Counter[str]]:
         """For each second, over all nodes. Every node applies every write, so writers share that time by their work."""
         rates: dict[tuple[Client | None, str | None], Counter[str]] = defaultdict(Counter)
-        for (node, client, key), row in self._rows.items():
-            seconds = self._seconds[node] or 1.0
-            rates[client, key].update({name: row[name] / (1 if name == "connections" else seconds) for name in row})
+        for names, row in self._rows.items():
+            rates[names].update(_scaled(row, 1 / (self._seconds or 1.0)))
         total = rates[None, None]
         work_s = total["work"] and total["applying_s"] / total["work"]
         for row in rates.values():
@@ -173,23 +185,25 @@ class Sums:
                 clients[client] = client._asdict() | _figures(row, total_s) | {"connections": row["connections"]}
             elif key:
                 keys[key] = {"key": key} | _figures(row, total_s)
-        return self._of_nodes() | {
+        return {
+            "seconds": round(self._seconds, 3),
+            "nodes": [*self._nodes.values()],
+            "has_more_clients": self._has_more_clients,
             "clients": _with_keys(clients, pairs),
             "keys": _with_client(keys.values(), pairs),
             "conflicts": _conflicts(keys.values(), pairs),
         }
 
-    def _of_nodes(self) -> dict[str, Any]:
-        nodes = [
-            {"id": node, "endpoint": endpoint, "problem": _text(str(load)) if isinstance(load, KvorumError) else None}
-            for endpoint, node, load in self._latest
-        ]
-        loads = [report.load for report in self._latest if not isinstance(report.load, KvorumError)]
-        return {
-            "seconds": round(max(self._seconds.values(), default=0.0), 3),
-            "nodes": nodes,
-            "has_more_clients": any(load["has_more_clients"] for load in loads),
-        }
+
+def _problem(load: dict[str, Any] | KvorumError, seconds: float) -> str | None:
+    """Why a node has not measured in the ``seconds`` in which the others have."""
+    if isinstance(load, KvorumError):
+        return _text(str(load))
+    return _LATE_NODE if seconds and not load["seconds"] else None
+
+
+def _scaled(row: Mapping[str, float], factor: float) -> dict[str, float]:
+    return {name: figure * (1 if name == "connections" else factor) for name, figure in row.items()}
 
 
 def _with_keys(clients: dict[Client, dict[str, Any]], pairs: Pairs) -> list[dict[str, Any]]:

@@ -9,6 +9,7 @@ Booking costs about as much as a call. So a busy client is sampled: one of its e
 from __future__ import annotations
 
 from collections import Counter
+from operator import add
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import ErrorCode, RequestRefusedError
@@ -66,6 +67,8 @@ class Meter:
         self.is_timing = False
         """A step of a call is being timed, so a step within it is not."""
         self._looks: dict[int, tuple[Look, asyncio.TimerHandle]] = {}
+        self._keyless: dict[Caller, Figures] = {}
+        """Events without keys, until the next fetch. Greetings and logins precede their caller's name and user."""
         self._sample_anew()
 
     def _sample_anew(self) -> None:
@@ -87,6 +90,7 @@ class Meter:
         return look.shown() | times
 
     def _end(self, look_id: int) -> Look | None:
+        self._book_keyless()
         if look_id not in self._looks:
             return None
         look, timer = self._looks.pop(look_id)
@@ -94,6 +98,18 @@ class Meter:
         self.switch(bool(self._looks))
         self._sample_anew()
         return look
+
+    def _book_keyless(self) -> None:
+        while self._keyless:
+            caller, whole = self._keyless.popitem()
+            self._add(self._client_of(caller), whole, {})
+
+    def _add(self, client: Client, whole: Figures, parts: dict[Subject, Figures]) -> None:
+        for look, _ in self._looks.values():
+            look.add(client, whole, parts)
+
+    def _client_of(self, caller: Caller) -> Client:
+        return Client(self._user_of(*caller.proofs), caller.program, caller.host, caller.address)
 
     def _add_connections(self, look: Look) -> None:
         """An idle client belongs to no subspace, so a look with a prefix leaves it out."""
@@ -112,9 +128,11 @@ class Meter:
         """Add an event to all looks. A call that outlasts them is not counted."""
         if not self._looks:
             return
-        client = Client(self._user_of(*caller.proofs), caller.program, caller.host, caller.address)
-        for look, _ in self._looks.values():
-            look.add(client, whole, parts)
+        client = self._client_of(caller)
+        if parts:
+            self._add(client, whole, parts)
+        else:
+            self._keyless[caller] = Figures(*map(add, self._keyless.get(caller, Figures()), whole))
         self._calls[client] += round(whole.calls)
         self._calls_total += round(whole.calls)
         calls = min(self._calls[client] * len(self._calls), self._calls_total)

@@ -72,19 +72,41 @@ def test_cookies_are_hidden(subject):
     assert ("(hidden)" in label(subject), "cccc" in label(subject)) == (True, False)
 
 
+def report(node, seconds, calls, connections=0):
+    client = ["shop", b"\x1b[2Ja\xff".hex(), "", "10.0.0.7"]
+    row = Figures(calls=calls, connections=connections)
+    empty = {"keys": [], "pairs": [], "applying_s": 0, "has_more_clients": False, "columns": Figures._fields}
+    return load.Report("", node, empty | {"seconds": seconds, "total": row, "clients": [[client, row]]})
+
+
 def test_each_node_counts_for_its_own_time():
     """Rates add up over the nodes, and connections are those of the latest reports. Names stay text."""
-
-    def report(node, seconds, calls, connections):
-        client = ["shop", b"\x1b[2Ja\xff".hex(), "", "10.0.0.7"]
-        row = Figures(calls=calls, connections=connections)
-        empty = {"keys": [], "pairs": [], "applying_s": 0, "has_more_clients": False, "columns": Figures._fields}
-        return load.Report("", node, empty | {"seconds": seconds, "total": row, "clients": [[client, row]]})
-
     sums = load.Sums()
     sums.add([report(0, 1.0, 10, 5), report(1, 4.0, 8, 5)])
     sums.add([report(0, 1.0, 30, 2), load.Report("", 1, UnavailableError("no\x1b answer"))])
 
     (row,) = sums.shown()["clients"]
-    assert (row["program"], row["calls_per_s"], row["connections"]) == (r"\x1b[2Ja\xff", 22, 2)
+    assert (row["program"], row["calls_per_s"], row["connections"]) == (r"\x1b[2Ja\xff", 21, 2)
     assert [node["problem"] for node in sums.shown()["nodes"]] == [None, r"no\x1b answer"]
+
+
+def test_client_that_moves_counts_once_and_the_gap_is_named():
+    """It makes 100 calls a second. Its first node is down for one request, and then back."""
+    sums = load.Sums()
+    sums.add([report(0, 2.0, 200), report(1, 2.0, 0)])
+    sums.add([load.Report("", 0, UnavailableError("down")), report(1, 2.0, 200)])
+    sums.add([report(0, 0.0, 0), report(1, 2.0, 200)])
+
+    found = sums.shown()
+
+    assert (found["seconds"], found["clients"][0]["calls_per_s"]) == (6, 100)
+    assert [node["problem"] for node in found["nodes"]] == ["down", None]
+
+
+@pytest.mark.parametrize(("others_s", "is_named"), [(2.0, True), (0.0, False)])
+def test_node_that_has_not_measured_is_named_unless_the_look_begins(others_s, is_named):
+    """It may have restarted between two requests."""
+    sums = load.Sums()
+    sums.add([report(0, 0.0, 0), report(1, others_s, 0)])
+
+    assert [bool(node["problem"]) for node in sums.shown()["nodes"]] == [is_named, False]

@@ -274,6 +274,23 @@ async def test_idle_connections_are_listed(edge):
     assert (row["connections"], row["calls_per_s"], row["host"], row["address"]) == (2, 0, "web-1", "192.0.2.1")
 
 
+async def test_greeting_and_login_count_for_the_client_that_they_introduce(edge):
+    """They come before the node knows its name and its user, and must not look like a stranger's calls."""
+    close(edge, ops=Account(grants=(Grant("admin"),), tokens=(hash_of("ops"),)))
+
+    async def ask():
+        line = edge.line()
+        await line.call("getStatus")
+        await line.call("getStatus", program="kvorum")
+        await line.call("authenticate", token="ops")
+        return json.loads((await line.call("getLoad", look_id=1)).load)["clients"]
+
+    await ask()
+
+    calls = [(client[:2], tables.Figures(*figures).calls) for client, figures in await ask()]
+    assert calls == [(["ops", b"kvorum".hex()], 3)]
+
+
 async def test_measuring_ends_with_the_last_looker(edge, line):
     """One says that it is done, and the other falls silent. Each has had its own sums."""
     first, second = Looker(edge, 1), Looker(edge, 2, SHOP.prefix)
