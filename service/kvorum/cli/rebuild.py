@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from time import monotonic, sleep
-from typing import Annotated, Any, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final, cast
 
 import typer
 
 from kvorum.admin.client import NO_CLUSTER, AdminClient, AdminError
+from kvorum.admin.pages import tls_flags
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import end
 from kvorum.cli.members import ANSWER_MARGIN_S, NodeId
@@ -16,6 +17,11 @@ from kvorum.cli.progress import progress
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.rebuild.report import Phase
+from kvorum.status.advice import Options, Site
+from kvorum.status.survey import Survey
+
+if TYPE_CHECKING:
+    from kvorum.status.page import Page
 
 POLL_S: Final = 0.5
 
@@ -44,7 +50,19 @@ def rebuild_member(target: Target, node_id: NodeId, *, trust_leader: _TrustLeade
         fail(f"node {node_id} keeps its old store: {report['reason']}")
     if report["is_damaged"]:
         fail(f"node {node_id} has a new store, but has found damage again; kvorum status names the cause")
-    target.print(f"node {node_id} has a new store, and is ready\nnext: check all nodes with kvorum verify", report)
+    verify = _advise_verify(target, client, node_id)
+    target.print(f"node {node_id} has a new store, and is ready\nnext: to check all nodes, {verify}", report)
+
+
+def _advise_verify(target: Target, client: AdminClient, node_id: int) -> str:
+    """A status page says where the nodes run. The rebuild is done, even if none can be read."""
+    tls = tls_flags(target.tls)
+    try:
+        page = cast("Page", client.get("/status"))
+    except AdminError:
+        return Site(options=Options(tls)).run(node_id, "verify")
+    https = {page["node_id"]: client.answered_by} if target.http_endpoints else {}
+    return Survey([page], Options(tls, https)).site.run(page["node_id"], "verify")
 
 
 def _begin(client: AdminClient, node_id: int, *, trust_leader: bool) -> dict[str, Any]:

@@ -252,7 +252,7 @@ class ObserveServer:
         try:
             found = await self._state_hash(None if asked is None else int(asked))
         except StorageFailedError:
-            return _text("its store is damaged; its log says what to do\n", 500)
+            return _text("its store is damaged; kvorum status says what to do\n", 500)
         if found is None:
             return _text(
                 "this node is not at that index, or busy with other hashes; ask again with a later index\n", 409

@@ -71,7 +71,7 @@ class Rebuilder:
         self._consensus, self._standing = consensus, consensus.standing
         self._membership = cluster.membership
         self._links, self._wall_ms, self._logger = dependencies.links, dependencies.wall_ms, dependencies.logger
-        self._site = site
+        self._site, self._is_automatic = site, is_automatic
         self._task: asyncio.Task[None] | None = None
         self._phase: str = Phase.NONE
         self._reason = ""
@@ -255,11 +255,15 @@ class Rebuilder:
     # --- for operators ---
 
     def status(self) -> dict[str, object]:
-        """For the status page; empty if this node has never tried a rebuild."""
-        last_ms = self._site.last_rebuild_ms
-        if self._phase == Phase.NONE and not last_ms:
+        """For the status page; empty if this node has never tried a rebuild, and holds none back."""
+        last_ms, reason = self._site.last_rebuild_ms, self._reason or self._why_held_back()
+        if self._phase == Phase.NONE and not (last_ms or reason):
             return {}
-        return {"rebuild": {"phase": self._phase, "reason": self._reason, "last_done_ms": last_ms or None}}
+        return {"rebuild": {"phase": self._phase, "reason": reason, "last_done_ms": last_ms or None}}
+
+    def _why_held_back(self) -> str:
+        is_due = self._phase not in Phase.RUNNING and rules.calls_for_rebuild(self._site.findings())
+        return rules.NOT_AUTOMATIC if is_due and not self._is_automatic else ""
 
     def metrics(self) -> Iterable[Metric]:
         """A rebuild ends the damage, and must not hide a dying disk."""

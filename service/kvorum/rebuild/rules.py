@@ -28,6 +28,7 @@ ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
     "(docs/operations/damage.md#if-no-healthy-majority-is-left)"
 )
+NOT_AUTOMATIC: Final = "cluster.rebuild_damaged is false"
 MAY_BE_RIGHT: Final = "the replicas differ, and it may hold the only right copy"
 TOO_SOON: Final = (
     "the node was rebuilt less than a day ago, so its disk may be dying. Have the disk checked; then run kvorum "

@@ -105,7 +105,7 @@ class DamagePart(TypedDict, total=False):
 
 
 class RebuildPart(TypedDict, total=False):
-    """`reason` says why the last attempt was refused or has failed."""
+    """`reason` says why the last attempt was refused or has failed, or why the node makes none."""
 
     phase: str
     reason: str

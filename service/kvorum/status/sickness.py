@@ -61,7 +61,8 @@ def problems(survey: Survey) -> Iterator[Problem]:
 
 
 def _of_silence(site: Site, node: Node) -> Problem:
-    text, way_out = f"{site.name(node.node_id)} does not answer: it is down, frozen or cut off", "start it again"
+    text = f"{site.name(node.node_id)} does not answer: it is down, frozen or cut off"
+    way_out = "start it again. If it does not start, its log says why"
     if site.statefulset:
         way_out = f"run `{site.kubectl('describe', 'pod', site.pod(node.node_id))}`, and bring the pod back"
     event = "NodeUnreachable" if (node.seat.get("last_contact_s") or 0) > UNREACHABLE_S else ""

@@ -49,13 +49,17 @@ def of_damage(survey: Survey) -> Iterator[Problem]:
             text = describe_sickness(survey.site, node, Sickness.DAMAGED)
             if cause := node.page.get("damage", {}).get("cause"):
                 text += f". The cause: {cause}"
-            if reason := node.page.get("rebuild", {}).get("reason"):
+            if reason := _why_not_rebuilt(node):
                 text += f". The node has not rebuilt its store: {reason}"
             yield Problem(WARNING, "KvorumNodeDamaged", text, _repair(survey, node), node.node_id, "NodeDamaged")
 
 
 def _fault(node: Node) -> str | None:
     return node.page.get("damage", {}).get("fault")
+
+
+def _why_not_rebuilt(node: Node) -> str | None:
+    return node.page.get("rebuild", {}).get("reason")
 
 
 def _repair(survey: Survey, node: Node) -> str:
@@ -66,8 +70,9 @@ def _repair(survey: Survey, node: Node) -> str:
         return "wait, because the node is rebuilding its store"
     rebuild, save_and_rebuild = survey.site.rebuild(node.node_id), survey.site.save_and_rebuild(node.node_id)
     if_it_lasts = save_and_rebuild if _differences(survey) else rebuild
+    by_default = "" if _why_not_rebuilt(node) else "by default the node rebuilds its store by itself. If it does not, "
     by_fault: dict[str | None, str] = {
-        Fault.CHECKSUM: f"by default the node rebuilds its store by itself. If it does not, {rebuild}",
+        Fault.CHECKSUM: by_default + rebuild,
         Fault.READ: (
             "check the storage: the node recovers by itself once it can read the file. "
             f"If the file stays unreadable on working storage, {if_it_lasts}"

@@ -60,7 +60,7 @@ async def test_verify_says_that_a_store_is_damaged(make_cluster: Callable[..., C
 
     done = kvorum("verify", "--endpoints", node.endpoint)
 
-    assert (done.returncode, "its store is damaged" in done.stderr) == (1, True), done
+    assert (done.returncode, "its store is damaged; kvorum status" in done.stderr) == (1, True), done
     assert node.wait() != 0
 
 

@@ -80,6 +80,7 @@ async def test_leader_is_rebuilt_through_another_node_and_stays_a_voter(make_clu
             await damage(cluster, leader)
         done = await rebuild(cluster.nodes.index(leader), follower)
         assert (done.returncode, "has a new store, and is ready" in done.stdout) == (0, True), done
+        assert f"`kvorum verify --endpoints {follower.endpoint}`" in done.stdout
 
     (store,) = stores(cluster, leader)
     assert (store in before, is_damaged(leader)) == (False, False)

@@ -411,6 +411,22 @@ def test_failed_read_starts_nothing():
     play(story, rebuild_damaged=True)
 
 
+def test_status_names_the_setting_that_holds_a_rebuild_back():
+    """Only while the node is damaged."""
+
+    async def story(stage):
+        rebuilder = stage.node.rebuilder
+        assert rebuilder.status() == {}
+        corrupt(stage.node)
+        await stage.until(lambda: stage.node.damage.findings, "a finding")
+        assert rebuilder.status()["rebuild"]["reason"] == "cluster.rebuild_damaged is false"
+        await stage.begin()
+        await stage.ends(Phase.DONE)
+        assert rebuilder.status()["rebuild"]["reason"] == ""
+
+    play(story)
+
+
 def test_undecided_difference_starts_nothing():
     """The damaged node may still have what the leader lacks. An operator can choose."""
 

@@ -140,6 +140,22 @@ def test_copy_that_differs_is_saved_before_its_rebuild(fault, more, saves):
     assert ("snapshot save" in problem.way_out, "member rebuild 0" in problem.way_out) == (saves, True)
 
 
+@pytest.mark.parametrize("reason", ["", "cluster.rebuild_damaged is false"])
+def test_rebuild_by_default_is_promised_only_while_no_reason_speaks_against_it(reason):
+    """The command is advised either way."""
+    (problem,) = found(page(damage={"fault": "checksum"}, rebuild={"phase": "none", "reason": reason}))
+
+    assert problem.text.endswith(reason)
+    assert ("by default" in problem.way_out, "member rebuild 0" in problem.way_out) == (not reason, True)
+
+
+def test_node_that_is_down_may_not_start():
+    """Damage can keep it from starting."""
+    (problem,) = (each for each in found(page(members=seats({}, {}, DOWN))) if each.node_id == 2)
+
+    assert problem.way_out == "start it again. If it does not start, its log says why"
+
+
 def test_no_rebuild_is_advised_while_one_runs_or_none_can_help():
     """All three nodes have wrong checksums in the second case."""
     running = found(page(damage={"fault": "checksum"}, rebuild={"phase": "copying"}))
