@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.console import tree
 from kvorum.console._sessions import blurred
+from kvorum.console.paths import show_path
 from kvorum_client._base.usage import LOCKS, QUEUES, Home, Use
 from kvorum_client._calls.batches import PAGE_KEYS
 from kvorum_client.backends._base import subspaces as backends
@@ -37,9 +38,6 @@ PREFIXES_MAX: Final = 20
 REST: Final = "(the rest)"
 RAW: Final = " (raw)"
 """Ends the label of keys that are no tuples."""
-
-_BRACKETS: Final = {"str": "{}", "raw": "{}", "UUID": "[UUID('{}')]"}
-"""Around the name of an element, by its type."""
 
 _OF_OTHERS: Final = Use(OTHER)
 _OF_LOCKS: Final = Home(locks.LOCKS, lambda _: LOCKS)
@@ -149,7 +147,7 @@ class _Tally:
         if not text.startswith(b"\x02") and tree.elements_of(text) and _NUMBER.match(place + b"\0", len(self._start)):
             return f"{path_of(place)}/"
         if text.endswith(b"\0") and text.startswith(b"\x02"):
-            return f"{path}{tree.text_of(text[1:-1])}/"
+            return f"{path}{show_path([tree.text_of(text[1:-1])])}/"
         if text.startswith(b"\x02"):
             return f"{path}{tree.text_of(text[1:])}*"
         return f"{path}{tree.text_of(text)}*{RAW}"
@@ -157,8 +155,8 @@ class _Tally:
 
 def path_of(subspace: bytes) -> str:
     """A subspace as ``--subspace`` takes it: ``shop/eu``, or ``tenant/[42]`` with an element that is no string."""
-    steps = tree.path_of_folder(tree.Folder(subspace), tree.Folder(b""))
-    return "/".join(_BRACKETS.get(step["type"], "[{}]").format(step["name"]) for step in steps)
+    elements = tree.elements_of(subspace)
+    return tree.text_of(show_path(elements).encode() if elements else subspace)
 
 
 async def step(inspector: Inspector, start: bytes, begin: bytes, end: bytes) -> tuple[list[Row], bytes | None]:

@@ -239,6 +239,18 @@ async def test_every_offered_option_deletes_as_much_as_its_row_counts(node, monk
                 assert (len(gone), sum(len(key) + 1 for key in gone)) == (int(count), int(size)), option
 
 
+async def test_string_in_brackets_does_not_look_like_a_number(db, url):
+    """Neither as a prefix of other keys, nor in a path."""
+    await db.set_many(
+        {(name, *rest): 1 for name in ("[42]", 42) for rest in ((1,), ("django-sessions", "", "value", "c"))}
+    )
+
+    printed = json.loads(await asyncio.to_thread(command, "--url", url, "-o", "json"))
+
+    names = {row["where"] for row in printed["parts"]}
+    assert names == {"[42]/", "['[42]']/", "[42]/django-sessions", "['[42]']/django-sessions"}
+
+
 async def test_a_prefix_that_several_steps_count_has_all_its_keys(db, page, url, monkeypatch):
     """Its first and last keys are small beside the other prefixes of their steps."""
     monkeypatch.setattr(usage, "STEP_PAGES", 1)
