@@ -172,7 +172,8 @@ def _import_server() -> None:
     try:
         importlib.import_module(spawn.SERVER)
     except ModuleNotFoundError as problem:
-        msg = f"file: needs the whole of kvorum ({problem}): in kvorum's source, run pip install '.[server]'"
+        advice = "in kvorum's source, run pip install '.[server]' (needs exactly Python 3.14)"
+        msg = f"file: needs the whole of kvorum ({problem}): {advice}"
         raise ValueError(msg) from None
 
 

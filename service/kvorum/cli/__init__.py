@@ -6,10 +6,12 @@ import os
 import signal
 import sys
 import warnings
-from typing import NoReturn
+from typing import Final, NoReturn
 
 from kvorum.cli import _collector
 from kvorum.core.exit_codes import ExitCode
+
+_COMMANDS_OF_EXTRA_CLI: Final = frozenset({"get", "set", "delete", "range", "watch", "status"})
 
 
 def main() -> None:
@@ -68,7 +70,9 @@ def _go_on_without(problem: ImportError) -> NoReturn:
 
         _collector.resume()
         raise SystemExit(worker.main(sys.argv[2:])) from None
-    _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install '.[server]'")
+    cli_is_enough = problem.name in {"rich", "typer"} and not _COMMANDS_OF_EXTRA_CLI.isdisjoint(sys.argv[1:2])
+    extra = "'.[cli]'" if cli_is_enough else "'.[server]' (needs exactly Python 3.14)"
+    _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install {extra}")
 
 
 def _terminate(number: int, _frame: object) -> NoReturn:

@@ -130,7 +130,7 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
         # By name: the client can be installed without the service.
         module = import_module("kvorum.embedded.shared")
     except ModuleNotFoundError as error:
-        advice = "in kvorum's source, run pip install '.[server]'"
+        advice = "in kvorum's source, run pip install '.[server]' (needs exactly Python 3.14)"
         msg = f"a database in this process needs the whole of kvorum ({error}): {advice}"
         raise ImportError(msg) from error
     try:

@@ -112,13 +112,17 @@ def test_value_from_a_closed_stdin_is_no_traceback():
     assert "Traceback" not in found.stderr
 
 
-def test_installed_without_the_server_extra_names_it():
+SERVER = "'.[server]' (needs exactly Python 3.14)"
+
+
+@pytest.mark.parametrize(("words", "extra"), [([], SERVER), (["serve"], SERVER), (["get", "k"], "'.[cli]'")])
+def test_installed_without_an_extra_names_the_smallest(words, extra):
     """The client alone brings the command, but not what it needs: the hint says what to install."""
     code = "import sys; sys.modules['typer'] = None; from kvorum.cli import main; main()"
-    found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
+    found = subprocess.run([sys.executable, "-c", code, *words], capture_output=True, text=True, check=False)
 
     assert found.returncode == 1
-    advice = "in kvorum's source, run pip install '.[server]'"
+    advice = f"in kvorum's source, run pip install {extra}"
     assert found.stderr == f"kvorum: typer is not installed; the command needs it: {advice}\n"
 
 
@@ -130,4 +134,4 @@ def test_directory_without_the_server_extra_names_it(tmp_path):
     found = subprocess.run(command, capture_output=True, text=True, check=False)
 
     [line] = found.stderr.splitlines()
-    assert (found.returncode, line.endswith("pip install '.[server]'")) == (1, True)
+    assert (found.returncode, line.endswith(f"pip install {SERVER}")) == (1, True)
