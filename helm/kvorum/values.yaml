@@ -83,7 +83,7 @@ closed: true
 reviewTokens: false
 
 access:
-  # -- Users by name, as in shop: {serviceAccounts: [shop/web], grants: [{rights: [read, write], subspace: shop}]} (docs/security.md). A ServiceAccount without a namespace is in the release's. A user that is taken out is removed; users made by hand stay.
+  # -- Users by name, as in shop: {serviceAccounts: [shop/web], grants: [{rights: [read, write], subspace: shop}]} (docs/operations/users.md#declare-users). A ServiceAccount without a namespace is in the release's. A user that is taken out is removed; users made by hand stay.
   users: {}
   # -- Close a cluster that is open, and keep it closed. Programs without rights then fail.
   closeExisting: false

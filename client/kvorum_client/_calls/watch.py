@@ -413,7 +413,7 @@ class WatchCalls:
 
 
 class _HistoryWentBackError(HistoryGoneError, FutureVersionError):
-    """The new history began before the watch's version. Programs of earlier releases know that as the second kind."""
+    """The new history began before the watch's version. A program may catch that as either of the two errors."""
 
     retryable = False
 

@@ -129,7 +129,7 @@ def missing_in_pod() -> str:
     """What a program that runs in a pod of Kubernetes lacks; empty elsewhere, or if it has a token."""
     if "KUBERNETES_SERVICE_HOST" not in os.environ or POD_FILE.exists():
         return ""
-    return f"this pod mounts no token for kvorum at {POD_FILE} (docs/security.md)"
+    return f"this pod mounts no token for kvorum at {POD_FILE} (docs/operations/users.md#let-a-pod-in)"
 
 
 def _may_be_token(text: str) -> bool:

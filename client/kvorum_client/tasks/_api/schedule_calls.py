@@ -130,7 +130,7 @@ class ScheduleCalls:
         The program that declares a schedule can run it before any worker has started. A declared schedule whose encoded
         arguments exceed 8,000 bytes is refused.
 
-        An unknown name raises ``kvorum_client.tasks.ScheduleNotFoundError``, which is a LookupError.
+        An unknown name raises ``kvorum.ScheduleNotFoundError``, which is a LookupError.
         """
         return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 

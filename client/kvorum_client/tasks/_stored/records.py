@@ -176,7 +176,7 @@ class FailedAttempt(NamedTuple):
     number: int
     """The number of the failure, from 1. A manual retry does not reset the numbering."""
     at: float | None
-    """The Unix timestamp of the failure; None if a 0.4.0 worker stored it."""
+    """The Unix timestamp of the failure; None if the stored job lacks it."""
     error: str
 
 
@@ -312,7 +312,7 @@ class JobInfo:
 
     @property
     def run_s(self) -> float | None:
-        """The run time of the task's function in seconds; None unless the job is done, or if a 0.4.0 worker ran it."""
+        """The run time of the task's function in seconds; None until the job is done, or if none was stored."""
         return self._record["run_us"] / 1e6 if "run_us" in self._record else None
 
     @property

@@ -60,7 +60,7 @@ async def test_watch_raises_after_a_revert_and_goes_on_raising(site, copied, sin
         for _ in range(2):
             with pytest.raises(HistoryGoneError, match="another one now") as raised:
                 await changes.next(timeout=30)
-            assert isinstance(raised.value, FutureVersionError), "programs of 0.7.0 catch only that"
+            assert isinstance(raised.value, FutureVersionError), "a program may catch only that"
 
 
 @each_side
