@@ -142,14 +142,14 @@ class _Cursor:
 
 
 class _Tables:
-    """`rocksdb_compactor.Tables` of an open database, and its texts. A build by an earlier release lacks some calls."""
+    """`rocksdb_compactor.Tables` of an open database, and its texts."""
 
     def __init__(self, native: RDb) -> None:
         self._native = native
-        self.file_ends = getattr(native, "file_ends", list)
-        self.cancel_compaction = getattr(native, "cancel_compaction", lambda: None)
-        self.text = getattr(native, "text", lambda _: "")
-        self.counters = getattr(native, "counters", str)
+        self.file_ends = native.file_ends
+        self.cancel_compaction = native.cancel_compaction
+        self.text = native.text
+        self.counters = native.counters
 
     def file_bytes(self) -> int:
         return int(self._native.property(LIVE_BYTES))
@@ -162,10 +162,7 @@ class _Tables:
         """The package cannot change the options of an open database."""
 
     def compact_range(self, first: bytes, last: bytes | None) -> None:
-        if hasattr(self._native, "compact_range"):
-            self._native.compact_range(first, last or b"")
-        elif hasattr(self._native, "compact"):
-            self._native.compact()
+        self._native.compact_range(first, last or b"")
 
 
 class _Batch(RBatch):  # type: ignore[misc]

@@ -107,6 +107,4 @@ class Reclaimer:
 def _tables_not_in_use(engine: Engine) -> set[int]:
     """The numbers of the tables on the disk that were replaced, or are still being written."""
     on_disk = {int(file.stem) for file in engine.path.glob("*.sst") if file.stem.isdecimal()}
-    in_use = engine.table_sizes()
-    # A build of aiorocksdb by an earlier release lists no tables.
-    return on_disk - in_use.keys() if in_use else set()
+    return on_disk - engine.table_sizes().keys()
