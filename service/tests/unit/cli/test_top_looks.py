@@ -8,8 +8,8 @@ from rich.console import Console
 from kvorum.cli import top
 from kvorum.cli.target import Target
 from kvorum.console import load
+from kvorum.thrift.load.tables import Look
 from kvorum_client import PermissionDeniedError, UnavailableError
-from tests.unit.console.test_console_load import report
 
 
 async def test_members_that_have_answered_are_asked_beside_the_given_one(monkeypatch):
@@ -30,7 +30,8 @@ async def test_members_that_have_answered_are_asked_beside_the_given_one(monkeyp
 
 async def test_terminal_shows_no_table_of_no_time(monkeypatch):
     """The only node has returned, and begins its look anew."""
-    screen, answers = io.StringIO(), [[report(0, 0.0, 0)]]
+    nothing = Look(b"", 0.0, 0.0).shown() | {"seconds": 0.0, "applying_s": 0.0}
+    screen, answers = io.StringIO(), [[load.Report("a:1", 0, nothing)]]
     monkeypatch.setattr(top, "console", lambda: Console(file=screen))
     monkeypatch.setattr(load, "PAUSE_S", 0)
 
