@@ -19,6 +19,8 @@ FIELDS_MAX: Final = 8
 
 KINDS: Final[tuple[Any, ...]] = (bool, (int, float, Decimal), str, bytes, UUID, datetime, date, timedelta)
 """The types that have an order. Only values of one kind compare. A subclass stands before its base."""
+KIND_NAMES: Final = ("bool", "number", "str", "bytes", "UUID", "datetime", "date", "timedelta")
+"""How a table's stored definition names them."""
 
 _NUMBER, _DATE, _MOMENT, _DURATION = range(4)
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -55,7 +57,7 @@ def _element(value: object) -> Element:
         return _DATE, value.toordinal()
     if isinstance(value, timedelta):
         return _DURATION, value // _MICROSECOND
-    msg = f"an index cannot sort a {type(value).__name__}"
+    msg = f"an index cannot sort a {type(value).__name__}; if JSON has it as text, pass that text"
     raise TypeError(msg)
 
 

@@ -7,6 +7,7 @@ import functools
 import json
 from contextlib import suppress
 from datetime import date, datetime
+from decimal import Decimal
 from enum import EnumType
 from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NewType, TypeAliasType, Union, get_args, get_origin
@@ -15,7 +16,7 @@ import pydantic
 from pydantic import VERSION, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._order import kind_of, sort_key
+from kvorum_client.tables._order import KIND_NAMES, MISSING, kind_of, sort_key
 from kvorum_client.tables._rows import Row, fields_json, merged
 from kvorum_client.tables._values import fields_of, first_change, is_model
 
@@ -49,7 +50,7 @@ class Shape[R]:
             raise TypeError(msg)
         self._cls: Any = cls
         self._adapter = TypeAdapter(cls)
-        self._names = {*fields_of(cls)}  # type: ignore[arg-type]  # a class is hashable
+        self._types: dict[str, str | None] = {}
 
     def record(self, stored: bytes) -> R:
         """The record of a stored row. Raises ValueError if the row does not fit the class."""
@@ -76,7 +77,7 @@ class Shape[R]:
         try:
             known = self._dump(self.record(stored))
         except ValidationError:
-            known = {name: value for name, value in old.fields.items() if name in self._names}
+            known = _declared([self._cls], old.fields)
         return self._keeping(row, old, known)
 
     def reshaped(self, fields: dict[str, Any], old: Row) -> tuple[R, Row]:
@@ -129,6 +130,23 @@ class Shape[R]:
             raise TypeError(msg)
         return {*map(_kind, classes)}
 
+    def type_of(self, path: str) -> str | None:
+        """The name of a field's type, as far as it decides sort keys. None if the class has no such field."""
+        if path not in self._types:
+            fields = dict(self._along(path))
+            names = {*map(_type_name, _members(fields[path].annotation))} if path in fields else ()
+            self._types[path] = " | ".join(sorted(names)) or None
+        return self._types[path]
+
+    def misread(self, row: Row, paths: Sequence[str]) -> str | None:
+        """The first of these fields whose stored sort key is not that of the value which the class reads."""
+        try:
+            record = self._load(_ANY.dump_json(row.fields))
+        except ValidationError:  # no read gives this record
+            return None
+        read = Row(row.fields, dict(_sort_keys(record, row.fields, "")))
+        return next((path for path in paths if row.sort_key(path) not in (MISSING, read.sort_key(path))), None)
+
     def defaults(self, path: str) -> Iterator[tuple[str, Any, dict[str, str]]]:
         """The arguments of `Row.with_default` for a field and for those around it, if their defaults are constant."""
         for at, field in self._along(path):
@@ -176,6 +194,29 @@ def _kind(cls: Any) -> int | None:
     return kind_of(_STANDS_FOR.get(cls, cls)) if isinstance(cls, type) else None
 
 
+def _type_name(cls: Any) -> str:
+    """A decimal is apart from the other numbers, because it reads the float 0.1 as another value."""
+    if (kind := _kind(cls)) is None:
+        return "other"
+    return "Decimal" if issubclass(cls, Decimal) else KIND_NAMES[kind]
+
+
+def _declared(classes: list[Any], value: Any) -> Any:
+    """The part of a JSON value for which these classes have fields."""
+    if isinstance(value, list):
+        return [_declared(_items(classes), inner) for inner in value]
+    if not isinstance(value, dict):
+        return value
+    if fields := {name: field for cls in filter(is_model, classes) for name, field in fields_of(cls).items()}:
+        return {name: _declared(_members(fields[name].annotation), value[name]) for name in value if name in fields}
+    return {name: _declared(_items(classes), inner) for name, inner in value.items()}
+
+
+def _items(classes: list[Any]) -> list[Any]:
+    """The classes of what these lists and dicts hold."""
+    return [member for cls in classes for argument in get_args(cls) for member in _members(argument)]
+
+
 def _shown(value: Any) -> Any:
     """A value as JSON has it."""
     return json.loads(_ANY.dump_json(_with_tags(value), by_alias=False))
@@ -201,13 +242,18 @@ def _unwritten(cls: Any) -> dict[str, None]:
     return {name: None for name, field in fields_of(cls).items() if not field.exclude}
 
 
+def _differs(value: Any, shown: Any) -> bool:
+    """Whether a single value is another one than its JSON. Python takes True for 1, but an index does not."""
+    return not isinstance(shown, list | dict) and (value != shown or (type(value) is bool) != (type(shown) is bool))
+
+
 def _sort_keys(value: Any, shown: Any, path: str) -> Iterator[tuple[str, str]]:
     """The items of `Row.sort` for a value, which JSON shows as ``shown``."""
     if isinstance(shown, dict) and is_model(type(value)):
         for name, inner in (_unwritten(type(value)) | shown).items():
             if (held := getattr(value, name, inner)) is not inner:
                 yield from _sort_keys(held, inner, f"{path}.{name}" if path else name)
-    elif isinstance(value, bytes) or (not isinstance(shown, list | dict) and value != shown):
+    elif isinstance(value, bytes) or _differs(value, shown):
         with suppress(TypeError):  # such as a URL, which sorts as its text
             try:
                 yield path, sort_key(value).hex()

@@ -16,7 +16,7 @@ from kvorum_client.tables._rows import Row
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.subspace import Subspace
@@ -55,11 +55,19 @@ class Definition(NamedTuple):
 
     key: str
     indexes: dict[bytes, Spec]
+    types: dict[str, str]
+    """By path, the types of the key and of the indexed fields. Another type would give a value another sort key."""
 
     def encode(self) -> bytes:
         """As JSON."""
         indexes = [spec._asdict() for spec in self.indexes.values()]
-        return json.dumps({"format": FORMAT, "key": self.key, "indexes": indexes}).encode()
+        return json.dumps({"format": FORMAT, "key": self.key, "indexes": indexes, "types": self.types}).encode()
+
+    def with_indexes(self, indexes: dict[bytes, Spec], type_of: Callable[[str], str | None]) -> Definition:
+        """The definition with these indexes. A field keeps its type, or gets the one that ``type_of`` names."""
+        paths = [self.key, *(path for spec in indexes.values() for path in spec.fields)]
+        types = {path: name for path in paths if (name := self.types.get(path) or type_of(path))}
+        return Definition(self.key, indexes, types)
 
     def completed(self, row: Row) -> Row:
         """The row with the defaults of the indexed fields that it lacks."""
@@ -76,7 +84,7 @@ def _decode(name: str, stored: bytes) -> Definition:
         msg = f"the table {name!r} has format {found['format']}, and this kvorum knows {FORMAT}: upgrade it"
         raise InvalidRequestError(msg)
     specs = [Spec(tuple(each["fields"]), each["unique"], each["defaults"], each["filled"]) for each in found["indexes"]]
-    return Definition(found["key"], {spec.name: spec for spec in specs})
+    return Definition(found["key"], {spec.name: spec for spec in specs}, found.get("types", {}))
 
 
 def possible_definitions(key: bytes) -> list[bytes]:
@@ -133,8 +141,8 @@ class _Move(NamedTuple):
 class Place:
     """One table in one subspace."""
 
-    def __init__(self, space: Subspace, name: str, key: str) -> None:
-        self.name, self.key_field = name, key
+    def __init__(self, space: Subspace, name: str, key: str, type_of: Callable[[str], str | None]) -> None:
+        self.name, self.key_field, self.type_of = name, key, type_of
         self.prefix = space.pack(name)
         self.definition = self.prefix + _DEFINITION
         self.records = self.prefix + _RECORD
@@ -152,7 +160,22 @@ class Place:
         if reading is not None and not found.indexes.get(reading.name, reading).filled:
             msg = f"the index of {self.name!r} on {', '.join(reading.fields)} is not filled: call the table's prepare"
             raise NotPreparedError(msg)
+        self._must_have_types(found, (found.key, *(reading.fields if reading else ())))
         return found
+
+    def writable(self, stored: bytes | None) -> Definition:
+        """Like `defined`, for code that makes sort keys for every index."""
+        found = self.defined(stored)
+        self._must_have_types(found, found.types)
+        return found
+
+    def _must_have_types(self, found: Definition, paths: Iterable[str]) -> None:
+        for path in paths:
+            stored, own = found.types.get(path), self.type_of(path)
+            if stored and own and stored != own:
+                way_out = "use a new table" if path == found.key else "use a new field, or drop its indexes and rewrite"
+                msg = f"the table {self.name!r} sorts the field {path!r} as {stored}, not as {own}: {way_out}"
+                raise InvalidRequestError(msg)
 
     def entry(self, spec: Spec, key: bytes, row: Row) -> Entry:
         """A record's entry in an index. Raises ValueError if a value has no place there."""

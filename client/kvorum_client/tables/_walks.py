@@ -6,7 +6,7 @@ import math
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._api.inspection import Inspector
 from kvorum_client.errors import ConflictError, InvalidRequestError
@@ -16,7 +16,7 @@ from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
 from kvorum_client.tables._rows import Row
 from kvorum_client.tables._stored import INDEXES_MAX, Definition, Write, pointed, pointer
 from kvorum_client.toolkit import KEY_TTL
-from kvorum_client.tuples import pack
+from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
     from kvorum_client.results import KeyValue
+    from kvorum_client.tables._shape import Shape
     from kvorum_client.tables._stored import Place, Spec
 
 BATCH_RECORDS: Final = 500
@@ -41,10 +42,10 @@ async def declare(tr: Transaction, place: Place, specs: Sequence[Spec]) -> Defin
     if stored is None and await tr.get_keys(place.prefix + b"\0", place.prefix + BEHIND_ALL, limit=1):
         msg = f"other keys begin with {place.name!r}: give the table a name of its own"
         raise InvalidRequestError(msg)
-    found = Definition(place.key_field, {}) if stored is None else place.defined(stored)
+    found = Definition(place.key_field, {}, {}) if stored is None else place.writable(stored)
     new = {spec.name: spec._replace(filled=stored is None) for spec in specs if spec.name not in found.indexes}
     known = _with_new_defaults(found, specs)
-    wanted = found._replace(indexes=known | new)
+    wanted = found.with_indexes(known | new, place.type_of)
     if len(wanted.indexes) > INDEXES_MAX:
         msg = f"a table may have {INDEXES_MAX} indexes: drop some of {place.name!r}"
         raise InvalidRequestError(msg)
@@ -68,7 +69,7 @@ async def drop(tr: Transaction, place: Place, is_chosen: Callable[[Spec], bool])
         tr.clear_range(place.prefix + name, place.prefix + name + BEHIND_ALL)
         tr.delete(place.walks + name)
     if is_changed := len(kept) < len(found.indexes):
-        tr.set(place.definition, found._replace(indexes=kept).encode())
+        tr.set(place.definition, found.with_indexes(kept, found.types.get).encode())
     return is_changed
 
 
@@ -97,7 +98,7 @@ class Walk(ABC):
     async def _batch(self, transaction: AsyncTransaction) -> bool:
         tr, place = transaction.client, self._place
         stored, progress = await tr.get_many([place.definition, self._progress])
-        definition = place.defined(stored)
+        definition = place.writable(stored)
         if self._is_over(definition, progress):
             return True
         begin, end = place.records + (pointed(progress) + b"\0" if progress else b""), place.records + BEHIND_ALL
@@ -165,6 +166,10 @@ class Walk(ABC):
 class Fill(Walk):
     """Gives the records that are older than an index their entries. Its name is that of the index."""
 
+    def __init__(self, db: AsyncDatabase, place: Place, name: bytes, shape: Shape[Any]) -> None:
+        super().__init__(db, place, name)
+        self._shape = shape
+
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the definition tells
         if self._name not in definition.indexes:
             msg = f"an index of {self._place.name!r} was dropped while it was being filled"
@@ -179,6 +184,7 @@ class Fill(Walk):
     async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
         place, spec = self._place, definition.indexes[self._name]
         entries = {write.key: place.entry(spec, write.key, write.new).key for write in writes if write.new}
+        self._must_sort_as_read(spec, writes)
         holders = dict(zip(entries.values(), await tr.snapshot.get_many(entries.values()), strict=True))
         lacking = [write for write in writes if holders[entries[write.key]] != pointer(write.key)]
         whole = []
@@ -194,6 +200,16 @@ class Fill(Walk):
             else:  # only keys of one commit end at the same moment
                 whole.append(write)
         await place.write(tr, definition.indexes.values(), whole, {})
+
+    def _must_sort_as_read(self, spec: Spec, writes: list[Write]) -> None:
+        """No lookup would find a record whose writer had another type for an indexed field."""
+        for key, _, row, _ in writes:
+            if row and (path := self._shape.misread(row, spec.fields)):
+                msg = (
+                    f"the record {unpack(key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
+                    " the class reads another type or value than was stored. Rewrite the table first"
+                )
+                raise ValueError(msg)
 
 
 class Rewrite(Walk):

@@ -14,6 +14,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import key_pages
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, transactional
 from kvorum_client.tables import _walks
+from kvorum_client.tables._errors import DuplicateError
 from kvorum_client.tables._order import FIELDS_MAX, SORT_KEY_BYTES_MAX, kind_of, sort_key
 from kvorum_client.tables._pages import Page, Span
 from kvorum_client.tables._rows import Row
@@ -69,7 +70,7 @@ class AsyncTable[R]:
         await _walks.Complete(db, place).run()
         for spec in specs:
             if not stored.indexes[spec.name].filled:
-                await self._fill(db, place, spec.name)
+                await self._fill(db, place, stored.indexes[spec.name])
 
     @inspect.markcoroutinefunction
     def put(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
@@ -126,13 +127,14 @@ class AsyncTable[R]:
 
         await _walks.Rewrite(db, self._place(_database(db)), _text("name", name), changed).run()
 
-    async def _fill(self, db: AsyncDatabase, place: Place, name: bytes) -> None:
+    async def _fill(self, db: AsyncDatabase, place: Place, index: Spec) -> None:
         try:
-            await _walks.Fill(db, place, name).run()
-        except ValueError as error:
+            await _walks.Fill(db, place, index.name, self._shape).run()
+        except (ValueError, DuplicateError) as error:
             pass_on(error)
-            # While the index is declared, running replicas can write no record with such a value.
-            await self._drop(db, lambda spec: spec.name == name and not spec.filled)
+            # The declared index would stop running replicas: they write such values, or give each record the default.
+            if isinstance(error, ValueError) or index.defaults:
+                await self._drop(db, lambda spec: spec.name == index.name and not spec.filled)
             raise
 
     @transactional
@@ -142,7 +144,7 @@ class AsyncTable[R]:
         likely = [place.possible_entry(spec, key, row) for spec in self._specs.values() if spec.unique]
         entries = [entry.key for entry in likely if entry and entry.is_exclusive]
         defined, stored, *holders = await tr.client.get_many([place.definition, place.records + key, *entries])
-        definition, old = place.defined(defined), None if stored is None else Row.decode(stored)
+        definition, old = place.writable(defined), None if stored is None else Row.decode(stored)
         new = definition.completed(self._shape.over(row, old, stored) if old and stored else row)
         known = dict(zip(entries, holders, strict=True))
         await place.write(tr.client, definition.indexes.values(), [Write(key, old, new, ttl_s)], known)
@@ -191,7 +193,7 @@ class AsyncTable[R]:
             raise ValueError(msg) from error
 
     def _place(self, db: _Source) -> Place:
-        return Place(db.space, self._name, self._key)
+        return Place(db.space, self._name, self._key, self._shape.type_of)
 
     def _span(self, db: _Source, *bounds: RecordKey | None) -> Span:
         return Span(self._place(db).records, *(None if bound is None else self._packed(bound) for bound in bounds))

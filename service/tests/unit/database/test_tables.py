@@ -327,8 +327,10 @@ def test_stored_format_is_the_documented_one(db):
     orders, by_number, _ = shop(db, 1)
     stored = db.with_codec("json")
     moment = (2, 1_893_499_200_000_000)
+    types = {"id": "number", "number": "str", "customer": "str", "at": "datetime"}
+    indexes = stored.get(("order", "definition"))["indexes"]
     assert dict(stored.items()) == {
-        ("order", "definition"): {"format": 1, "key": "id", "indexes": stored.get(("order", "definition"))["indexes"]},
+        ("order", "definition"): {"format": 1, "key": "id", "indexes": indexes, "types": types},
         ("order", "index", "customer,at", "ana", moment, 0): "14",
         ("order", "unique", "number", "A-0"): "14",
         ("order", "record", 0): {
@@ -340,7 +342,7 @@ def test_stored_format_is_the_documented_one(db):
         },
     }
     spec = {"fields": ["number"], "unique": True, "defaults": [], "filled": True}
-    assert stored.get(("order", "definition"))["indexes"][0] == spec
+    assert indexes[0] == spec
 
     db.set(("order", "definition"), json.dumps({"format": 2}))
     calls = [orders.prepare, orders.page, orders.count, by_number.page, lambda db: orders.get(db, 0)]

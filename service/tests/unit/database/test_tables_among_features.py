@@ -43,13 +43,11 @@ def test_unique_entry_that_outlives_its_record_counts_for_nothing(db, successor)
 
 def test_rewrite_of_numbers_to_booleans_moves_the_entries(db):
     """Python takes True for 1, but an index does not."""
-    old, cls = users_with(("active", int))
-    old.index("active")
-    old.prepare(db)
-    old.put(db, cls(1, "ana", 1))
-    new, cls = users_with(("active", bool))
-    by_active = new.index("active")
-    new.rewrite(db, "to bool", lambda fields: fields)
+    users, cls = users_with(("active", int | bool))
+    by_active = users.index("active")
+    users.prepare(db)
+    users.put(db, cls(1, "ana", 1))
+    users.rewrite(db, "to bool", lambda fields: fields | {"active": bool(fields["active"])})
 
     assert by_active.page(db, True).items == [cls(1, "ana", True)]
 

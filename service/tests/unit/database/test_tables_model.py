@@ -71,6 +71,15 @@ class Shop:
             self.seen.add(type(error).__name__)
             self.duplicates.update(getattr(error, "keys", ()))
 
+    async def finish(self):
+        """Change the duplicates that ``prepare`` names, until it has filled the indexes."""
+        while True:
+            try:
+                return await self.new.prepare(self.dbs[0])
+            except kvorum.DuplicateError as error:
+                self.seen.add("DuplicateError")
+                await self.write(error.keys[1])
+
     async def drop(self):
         await asyncio.sleep(self.chance.random() / 50)
         await self.chance.choice([self.unique, self.by_price]).drop(self.dbs[0])
@@ -117,6 +126,8 @@ async def test_filled_indexes_equal_a_scan_after_each_step(site, seed, monkeypat
         keys, shop.duplicates = sorted({*shop.chance.sample(range(KEYS), 4), *shop.duplicates}), set()
         troubles = [shop.fail_over()] if step % 15 == 12 else [shop.drop()] if step % 4 == 3 else []
         await asyncio.gather(*map(shop.write, keys), shop.prepare(), shop.prepare(), *troubles)
+        if step % 12 == 8:  # so the next steps write beside filled indexes, whatever the crashes have left
+            await shop.finish()
         await shop.dbs[0].run(shop.check)
 
     assert shop.seen >= {"plain", "unique", "by_price", "expiry", "refused put", "TimeoutError", "DuplicateError"}
