@@ -1,8 +1,10 @@
 """
-What a type checker knows of a table. The last test runs mypy on this file.
+What a type checker knows of a table. The last test runs mypy on this file, and CI runs pyright on it.
 
 The calls run too, so the types are those of the real results.
 """
+
+# pyright: reportUnnecessaryTypeIgnoreComment=true
 
 from __future__ import annotations
 

@@ -35,6 +35,8 @@ GUIDES: Final = (
     *(str(page.relative_to(ROOT)) for part in ("python", "tasks") for page in sorted(ROOT.glob(f"docs/{part}/*.md"))),
 )
 PYRIGHT: Final = "pyright@1.1.414"
+TYPES_OF_TABLES: Final = ROOT / "client" / "tests" / "test_table_types.py"
+"""It runs mypy on itself, but pyright is only here."""
 
 
 def main() -> int:
@@ -51,7 +53,7 @@ def main() -> int:
             files[-1].write_text(block.text, encoding="utf-8")
     checks = [[sys.executable, "-m", "mypy", "--strict", *map(str, files)]]
     if "--pyright" in sys.argv:
-        checks.append(["npx", "--yes", PYRIGHT, "--pythonpath", sys.executable, *map(str, files)])
+        checks.append(["npx", "--yes", PYRIGHT, "--pythonpath", sys.executable, *map(str, [*files, TYPES_OF_TABLES])])
     # Pyright does not follow how kvorum is installed for developers.
     environment = os.environ | {"PYTHONPATH": f"{ROOT / 'client'}{os.pathsep}{ROOT / 'service'}"}
     environment["MYPYPATH"] = str(EXAMPLES)
