@@ -137,6 +137,8 @@ def set_key(
         usage_error("only one of VALUE and --if-value can be read from standard input")
     wanted, given = keys.read(key), keys.read_value(value)  # before the event loop, which would hold back Ctrl-C
     expected = None if if_value is None else keys.read_value(if_value)
+    if if_value is not None and expected is None:
+        usage_error("null is no value: for a missing key, give --if-absent")
 
     async def write() -> int:
         async with keys.open() as client:

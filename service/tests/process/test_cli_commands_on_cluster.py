@@ -159,6 +159,7 @@ def test_if_value_compares_values_and_never_deletes(endpoints):
     url = ("-u", f"kvorum://{endpoints}/scripts", "object")
     assert here("set", *url, '{"a": 1, "b": 2}').exit_code == 0
     assert here("set", *url, "5", "--if-value", '{"b": 2, "a": 1}').exit_code == 0
+    assert "give --if-absent" in here("set", *url, "6", "--if-value", "null").stderr
     assert here("set", *url, "null", "--if-value", "5").exit_code == here("set", *url, "null").exit_code != 0
     assert here("get", *url).stdout == "5\n"
 
