@@ -222,11 +222,11 @@ def test_operator_who_restores_on_every_node_is_told_that_these_are_several_clus
             done("snapshot", "restore", str(file), *flags)
         restored.start()
         endpoints = ",".join(restored.endpoints)
-        until(lambda: "whose members call this node" in kvorum("status", "-e", endpoints).stdout, "nobody says why")
+        for text in ("whose members call this node", f" refuses node 0 at {restored.endpoints[0]}, because "):
+            until(lambda text=text: text in kvorum("status", "-e", endpoints).stdout, f"nobody says {text!r}")
         found = kvorum("status", "-e", endpoints)
         assert found.returncode
         assert "these nodes belong to different clusters" in found.stdout + found.stderr
-        assert f" refuses node 0 at {restored.endpoints[0]}, because " in found.stdout
         assert kvorum("check", "-e", endpoints).returncode == 4
 
 
