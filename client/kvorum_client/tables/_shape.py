@@ -144,8 +144,14 @@ class Shape[R]:
             record = self._load(_ANY.dump_json(row.fields))
         except ValidationError:  # no read gives this record
             return None
-        read = Row(row.fields, dict(_sort_keys(record, row.fields, "")))
-        return next((path for path in paths if row.sort_key(path) not in (MISSING, read.sort_key(path))), None)
+        for path in paths:
+            value, shown = record, row.at(path)
+            for name in path.split("."):
+                value = getattr(value, name, shown)
+            read = Row(row.fields, dict(_sort_keys(value, shown, path)))
+            if read.sort.get(path) != row.sort.get(path) and row.sort_key(path) not in (MISSING, read.sort_key(path)):
+                return path
+        return None
 
     def defaults(self, path: str) -> Iterator[tuple[str, Any, dict[str, str]]]:
         """The arguments of `Row.with_default` for a field and for those around it, if their defaults are constant."""
