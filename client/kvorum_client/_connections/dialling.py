@@ -278,7 +278,12 @@ class Dialler:
 
         FIRST_ADDRESS.set(first_address)
         NAMES.set(self._names)
-        connection = cast("Connection", (await self._stream(new))[1])
+        try:
+            connection = cast("Connection", (await self._stream(new))[1])
+        except asyncio.CancelledError:
+            if dial.connection is not None:  # asyncio waits for the node to end TLS too, which can outlast the loop
+                dial.connection.abort()
+            raise
         dial.is_open = True
         dial.opened_at = now = asyncio.get_running_loop().time()
         if connection.refusal is not None:

@@ -9,6 +9,7 @@ import pytest
 import uvloop
 
 import kvorum
+from kvorum_client._connections.connection import Connection
 from tests.support.certificates import Authority
 from tests.support.garbage import collect_garbage
 from tests.support.harness import Cluster, shared
@@ -70,6 +71,29 @@ def test_database_works_on_one_loop_after_another(url, run):
     with pytest.raises(kvorum.ClientClosedError):
         run(db.set("late", 1))
     collect_garbage()
+
+
+def test_loop_that_ends_together_with_a_handshake_leaves_no_socket(with_tls, monkeypatch):
+    """Asyncio would wait for the node to end TLS too. Here that answer is never read."""
+    made, sockets = Connection.connection_made, []
+
+    def end_all_tasks(connection, transport):
+        made(connection, transport)
+        sockets.append(transport.get_extra_info("socket"))
+        transport._ssl_protocol._transport.pause_reading()
+        for task in asyncio.all_tasks():
+            task.cancel()
+
+    async def use():
+        await db.get("a")
+
+    monkeypatch.setattr(Connection, "connection_made", end_all_tasks)
+    db = kvorum.connect_async(with_tls.format("handshake") + f"timeout={PATIENCE_S}")
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(use())
+    asyncio.run(db.close())
+
+    assert {each.fileno() for each in sockets} == {-1}
 
 
 def test_write_that_its_loop_has_cut_off_is_fenced_on_the_next(url):
