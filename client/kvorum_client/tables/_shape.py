@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import functools
 import json
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
@@ -13,7 +14,7 @@ from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NewType, TypeAliasType, Union, get_args, get_origin
 
 import pydantic
-from pydantic import VERSION, TypeAdapter, ValidationError
+from pydantic import VERSION, BaseModel, RootModel, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import KIND_NAMES, MISSING, kind_of, sort_key
@@ -207,20 +208,35 @@ def _type_name(cls: Any) -> str:
     return "Decimal" if issubclass(cls, Decimal) else KIND_NAMES[kind]
 
 
-def _declared(classes: list[Any], value: Any) -> Any:
-    """The part of a JSON value for which these classes have fields."""
+def _declared(annotations: list[Any], value: Any) -> Any:
+    """The part of a JSON value for which these annotations have a place."""
     if isinstance(value, list):
-        return [_declared(_items(classes), inner) for inner in value]
-    if not isinstance(value, dict):
-        return value
-    if fields := {name: field for cls in filter(is_model, classes) for name, field in fields_of(cls).items()}:
-        return {name: _declared(_members(fields[name].annotation), value[name]) for name in value if name in fields}
-    return {name: _declared(_items(classes), inner) for name, inner in value.items()}
+        return [_declared(_places(annotations, None), inner) for inner in value]
+    if isinstance(value, dict):
+        return {name: _declared(at, inner) for name, inner in value.items() if (at := _places(annotations, name))}
+    return value
 
 
-def _items(classes: list[Any]) -> list[Any]:
-    """The classes of what these lists and dicts hold."""
-    return [member for cls in classes for argument in get_args(cls) for member in _members(argument)]
+def _places(annotations: list[Any], name: str | None) -> list[Any]:
+    """The annotations that these give to a key of a JSON object, or with None to the items of an array."""
+    return [place for annotation in annotations for cls in _members(annotation) for place in _places_in(cls, name)]
+
+
+def _places_in(cls: Any, name: str | None) -> list[Any]:
+    """The same for one class. A class whose JSON is unknown takes any key, so `put` replaces its whole value."""
+    if is_model(cls):
+        fields = fields_of(cls)
+        if issubclass(cls, RootModel):
+            return _places([fields["root"].annotation], name)
+        if name in fields:
+            return [fields[name].annotation]
+        return [Any] if issubclass(cls, BaseModel) and cls.model_config.get("extra") == "allow" else []
+    origin, arguments = get_origin(cls), [each for each in get_args(cls) if each is not ...]
+    if isinstance(origin, type) and issubclass(origin, Mapping):
+        return [] if name is None else (arguments[-1:] or [Any])
+    if isinstance(origin, type) and issubclass(origin, Collection):
+        return (arguments or [Any]) if name is None else []
+    return [Any] if _kind(cls) is None else []
 
 
 def _shown(value: Any) -> Any:

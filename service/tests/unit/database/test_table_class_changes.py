@@ -1,13 +1,14 @@
 """A class that changes gets exact indexes or a refusal, and running code goes on."""
 
-from dataclasses import make_dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import StrEnum
-from typing import Literal
+from typing import Any, Literal
 from uuid import UUID
 
 import pytest
+from pydantic import BaseModel, RootModel
 
 import kvorum
 
@@ -152,3 +153,72 @@ def test_older_code_keeps_nested_fields_of_a_record_that_it_cannot_read(db):
     old.put(db, old_cls(1, "open", short("e"), [short("b")], {"x": short("f")}))
 
     assert new.get(db, 1) == new_cls(1, "open", full("e", "1"), [full("b", "2")], {"x": full("f", "3")})
+
+
+class Home(BaseModel):
+    city: str
+
+
+class Tags(RootModel[dict[str, int]]):
+    pass
+
+
+class Open(BaseModel, extra="allow"):
+    city: str = ""
+
+
+@dataclass
+class Box[T]:
+    tags: dict[str, int]
+    item: T | None = None
+
+
+class Tagged(BaseModel):
+    inner: dict[str, int]
+
+
+class Housed(BaseModel):
+    inner: Home
+
+
+@pytest.mark.parametrize(
+    ("annotation", "holding"),
+    [
+        (dict[str, int], dict),
+        (Tags, Tags),
+        (Open, Open.model_validate),
+        (Home | dict[str, int], dict),
+        (Home | Any, dict),
+        (tuple[Home, dict[str, int]], lambda tags: (Home(city="a"), tags)),
+        (Box[Home], Box),
+        (Tagged | Housed, lambda tags: Tagged(inner=tags)),
+    ],
+)
+def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotation, holding):
+    """The new class can't read the old record, which lacks a required field."""
+    (old, old_cls), (new, new_cls) = version(("tags", annotation)), version(("tags", annotation), ("name", str))
+    old.prepare(db)
+    old.put(db, old_cls(1, holding({"admin": 1})))
+    new.put(db, new_cls(1, holding({"user": 2}), "a"))
+
+    assert new.get(db, 1) == new_cls(1, holding({"user": 2}), "a")
+
+
+@pytest.mark.parametrize(
+    ("annotation", "holding"),
+    [
+        (lambda cls: cls | str | list[int], lambda _, home: home),
+        (lambda cls: tuple[cls, ...], lambda _, home: (home,)),
+        (lambda cls: RootModel[dict[str, cls]], lambda cls, home: RootModel[dict[str, cls]]({"x": home})),
+        (lambda cls: RootModel[list[cls]], lambda cls, home: RootModel[list[cls]]([home])),
+    ],
+)
+def test_put_over_an_unreadable_record_keeps_newer_fields_in_unions_tuples_and_root_models(db, annotation, holding):
+    short, full = make_dataclass("Short", [("city", str)]), make_dataclass("Full", [("city", str), ("zip", str, "")])
+    old, old_cls = version(("state", Literal["open"]), ("home", annotation(short)))
+    new, new_cls = version(("state", Literal["open", "held"]), ("home", annotation(full)))
+    new.prepare(db)
+    new.put(db, new_cls(1, "held", holding(full, full("a", "1"))))
+    old.put(db, old_cls(1, "open", holding(short, short("b"))))
+
+    assert new.get(db, 1) == new_cls(1, "open", holding(full, full("b", "1")))
