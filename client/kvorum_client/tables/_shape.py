@@ -225,18 +225,27 @@ def _places(annotations: list[Any], name: str | None) -> list[Any]:
 def _places_in(cls: Any, name: str | None) -> list[Any]:
     """The same for one class. A class whose JSON is unknown takes any key, so `put` replaces its whole value."""
     if is_model(cls):
-        fields = fields_of(cls)
-        if issubclass(cls, RootModel):
-            return _places([fields["root"].annotation], name)
-        if name in fields:
-            return [fields[name].annotation]
-        return [Any] if issubclass(cls, BaseModel) and cls.model_config.get("extra") == "allow" else []
-    origin, arguments = get_origin(cls), [each for each in get_args(cls) if each is not ...]
-    if isinstance(origin, type) and issubclass(origin, Mapping):
-        return [] if name is None else (arguments[-1:] or [Any])
+        return _places_in_model(cls, name)
+    origin = get_origin(cls)
     if isinstance(origin, type) and issubclass(origin, Collection):
-        return (arguments or [Any]) if name is None else []
+        return _places_in_collection(cls, name)
     return [Any] if _kind(cls) is None else []
+
+
+def _places_in_model(cls: Any, name: str | None) -> list[Any]:
+    fields = fields_of(cls)
+    if issubclass(cls, RootModel):
+        return _places([fields["root"].annotation], name)
+    if name in fields:
+        return [fields[name].annotation]
+    return [Any] if issubclass(cls, BaseModel) and cls.model_config.get("extra") == "allow" else []
+
+
+def _places_in_collection(cls: Any, name: str | None) -> list[Any]:
+    arguments = [each for each in get_args(cls) if each is not ...] or [Any]
+    if issubclass(get_origin(cls), Mapping):
+        return [] if name is None else arguments[-1:]
+    return arguments if name is None else []
 
 
 def _shown(value: Any) -> Any:

@@ -214,6 +214,7 @@ def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotati
     ],
 )
 def test_put_over_an_unreadable_record_keeps_newer_fields_in_unions_tuples_and_root_models(db, annotation, holding):
+    """The old class can't read the new record, whose state it does not know."""
     short, full = make_dataclass("Short", [("city", str)]), make_dataclass("Full", [("city", str), ("zip", str, "")])
     old, old_cls = version(("state", Literal["open"]), ("home", annotation(short)))
     new, new_cls = version(("state", Literal["open", "held"]), ("home", annotation(full)))
