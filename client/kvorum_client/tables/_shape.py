@@ -1,11 +1,10 @@
-"""Converts between the records of one class and rows. In the client, only this and `_values` use pydantic."""
+"""Converts between the records of one class and rows."""
 
 from __future__ import annotations
 
 import base64
 import functools
 import json
-from collections.abc import Collection, Mapping
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
@@ -14,11 +13,12 @@ from types import NoneType
 from typing import TYPE_CHECKING, Annotated, Any, Final, Literal, NewType, TypeAliasType, Union, get_args, get_origin
 
 import pydantic
-from pydantic import VERSION, BaseModel, RootModel, TypeAdapter, ValidationError
+from pydantic import VERSION, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import KIND_NAMES, MISSING, kind_of, sort_key
 from kvorum_client.tables._rows import Row, fields_json, merged
+from kvorum_client.tables._schema import Schema
 from kvorum_client.tables._values import fields_of, first_change, is_model
 
 if TYPE_CHECKING:
@@ -78,8 +78,31 @@ class Shape[R]:
         try:
             known = self._dump(self.record(stored))
         except ValidationError:
-            known = _declared([self._cls], old.fields)
-        return self._keeping(row, old, known)
+            known = self._schema.declared(old.fields) | dict(self._readable_fields(row, old))
+        whole = self._keeping(row, old, known)
+        if whole.fields == row.fields:
+            return whole
+        try:  # a validator, or another member of a union, may take a kept key for its own
+            return self._keeping(row, whole, self._dump(self.record(whole.encode())))
+        except ValidationError as error:
+            msg = (
+                f"{self._cls.__name__} cannot read the record with the stored fields that a put would keep."
+                " Rewrite the table, or delete the record first"
+            )
+            raise ValueError(msg) from error
+
+    def _readable_fields(self, row: Row, old: Row) -> Iterator[tuple[str, Any]]:
+        """The lists and objects of an unreadable row as the class reads them, each among the fields of a new row."""
+        for name in fields_of(self._cls):
+            if isinstance(stored := old.fields.get(name), list | dict):
+                try:
+                    yield name, self._dump(self._load(_ANY.dump_json(row.fields | {name: stored})))[name]
+                except Exception as error:  # noqa: BLE001 - a validator may raise anything for such a mixture
+                    pass_on(error)
+
+    @functools.cached_property
+    def _schema(self) -> Schema:
+        return Schema(self._adapter)
 
     def reshaped(self, fields: dict[str, Any], old: Row) -> tuple[R, Row]:
         """The record and the row for fields that a program has made of those of ``old``."""
@@ -206,46 +229,6 @@ def _type_name(cls: Any) -> str:
     if (kind := _kind(cls)) is None:
         return "other"
     return "Decimal" if issubclass(cls, Decimal) else KIND_NAMES[kind]
-
-
-def _declared(annotations: list[Any], value: Any) -> Any:
-    """The part of a JSON value for which these annotations have a place."""
-    if isinstance(value, list):
-        return [_declared(_places(annotations, None), inner) for inner in value]
-    if isinstance(value, dict):
-        return {name: _declared(at, inner) for name, inner in value.items() if (at := _places(annotations, name))}
-    return value
-
-
-def _places(annotations: list[Any], name: str | None) -> list[Any]:
-    """The annotations that these give to a key of a JSON object, or with None to the items of an array."""
-    return [place for annotation in annotations for cls in _members(annotation) for place in _places_in(cls, name)]
-
-
-def _places_in(cls: Any, name: str | None) -> list[Any]:
-    """The same for one class. A class whose JSON is unknown takes any key, so `put` replaces its whole value."""
-    if is_model(cls):
-        return _places_in_model(cls, name)
-    origin = get_origin(cls)
-    if isinstance(origin, type) and issubclass(origin, Collection):
-        return _places_in_collection(cls, name)
-    return [Any] if _kind(cls) is None else []
-
-
-def _places_in_model(cls: Any, name: str | None) -> list[Any]:
-    fields = fields_of(cls)
-    if issubclass(cls, RootModel):
-        return _places([fields["root"].annotation], name)
-    if name in fields:
-        return [fields[name].annotation]
-    return [Any] if issubclass(cls, BaseModel) and cls.model_config.get("extra") == "allow" else []
-
-
-def _places_in_collection(cls: Any, name: str | None) -> list[Any]:
-    arguments = [each for each in get_args(cls) if each is not ...] or [Any]
-    if issubclass(get_origin(cls), Mapping):
-        return [] if name is None else arguments[-1:]
-    return arguments if name is None else []
 
 
 def _shown(value: Any) -> Any:

@@ -4,11 +4,22 @@ from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import StrEnum
-from typing import Any, Literal
+from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
 import pytest
-from pydantic import BaseModel, RootModel
+from pydantic import (
+    BaseModel,
+    BeforeValidator,
+    Field,
+    HttpUrl,
+    PlainSerializer,
+    PlainValidator,
+    RootModel,
+    model_serializer,
+    model_validator,
+)
+from pydantic.json_schema import SkipJsonSchema
 
 import kvorum
 
@@ -155,6 +166,27 @@ def test_older_code_keeps_nested_fields_of_a_record_that_it_cannot_read(db):
     assert new.get(db, 1) == new_cls(1, "open", full("e", "1"), [full("b", "2")], {"x": full("f", "3")})
 
 
+def laid_out(inside, *fields):
+    """A table, and a function that makes its record. The fields are the record's own, or inside one of its fields."""
+    if not inside:
+        table, cls = version(*fields)
+        return table, lambda *values: cls(1, *values)
+    part = make_dataclass("Part", fields)
+    table, cls = version(("part", part))
+    return table, lambda *values: cls(1, part(*values))
+
+
+@dataclass(frozen=True)
+class Short:
+    city: str
+
+
+@dataclass(frozen=True)
+class Full:
+    city: str
+    zip: str = ""
+
+
 class Home(BaseModel):
     city: str
 
@@ -181,6 +213,55 @@ class Housed(BaseModel):
     inner: Home
 
 
+class Flat(BaseModel):
+    """Its JSON has the keys of its dict, and not its field."""
+
+    tags: dict[str, int]
+
+    @model_serializer
+    def flatten(self):
+        return self.tags
+
+    @model_validator(mode="before")
+    @classmethod
+    def nest(cls, given):
+        return given if "tags" in given else {"tags": given}
+
+
+class Sparse[T](BaseModel):
+    """Its JSON lacks the fields that are None."""
+
+    item: T | None = None
+
+    @model_serializer(mode="wrap")
+    def omit(self, write) -> dict[str, Any]:
+        return {name: value for name, value in write(self).items() if value is not None}
+
+
+class Pair[T](NamedTuple):
+    tags: dict[str, int]
+    item: T
+
+
+class Keyed[T](TypedDict):
+    item: T
+
+
+def hide_item(schema):
+    del schema["properties"]["item"]
+
+
+class Documented[T](BaseModel, json_schema_extra=hide_item, extra="allow"):
+    item: T
+    mark: Literal[b"\xff"] | None = None
+
+
+def pairs(validator, item=int):
+    """A list of pairs, whose JSON is an object."""
+    read = validator(lambda given: [*dict(given).items()])
+    return Annotated[list[tuple[str, item]], read, PlainSerializer(dict)]
+
+
 @pytest.mark.parametrize(
     ("annotation", "holding"),
     [
@@ -192,16 +273,23 @@ class Housed(BaseModel):
         (tuple[Home, dict[str, int]], lambda tags: (Home(city="a"), tags)),
         (Box[Home], Box),
         (Tagged | Housed, lambda tags: Tagged(inner=tags)),
+        (dict[Annotated[str, Field(pattern="[a-z]")], int], dict),
+        (Flat, Flat.model_validate),
+        (Sparse[int], lambda tags: Sparse[int](item=tags.get("admin"))),
+        (pairs(BeforeValidator), lambda tags: [*tags.items()]),
+        (pairs(PlainValidator), lambda tags: [*tags.items()]),
     ],
 )
-def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotation, holding):
+@pytest.mark.parametrize("inside", [False, True])
+def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotation, holding, inside):
     """The new class can't read the old record, which lacks a required field."""
-    (old, old_cls), (new, new_cls) = version(("tags", annotation)), version(("tags", annotation), ("name", str))
+    old, old_record = laid_out(inside, ("tags", annotation))
+    new, new_record = laid_out(inside, ("tags", annotation), ("name", str))
     old.prepare(db)
-    old.put(db, old_cls(1, holding({"admin": 1})))
-    new.put(db, new_cls(1, holding({"user": 2}), "a"))
+    old.put(db, old_record(holding({"admin": 1})))
+    new.put(db, new_record(holding({"user": 2}), "a"))
 
-    assert new.get(db, 1) == new_cls(1, holding({"user": 2}), "a")
+    assert new.get(db, 1) == new_record(holding({"user": 2}), "a")
 
 
 @pytest.mark.parametrize(
@@ -211,15 +299,92 @@ def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotati
         (lambda cls: tuple[cls, ...], lambda _, home: (home,)),
         (lambda cls: RootModel[dict[str, cls]], lambda cls, home: RootModel[dict[str, cls]]({"x": home})),
         (lambda cls: RootModel[list[cls]], lambda cls, home: RootModel[list[cls]]([home])),
+        (lambda cls: cls | HttpUrl, lambda _, home: home),
+        (lambda cls: SkipJsonSchema[cls], lambda _, home: home),
+        (lambda cls: Box[cls], lambda _, home: Box({}, home)),
+        (lambda cls: Box[list[cls]], lambda _, home: Box({}, [home])),
+        (lambda cls: Sparse[cls], lambda cls, home: Sparse[cls](item=home)),
+        (lambda cls: Documented[cls], lambda cls, home: Documented[cls](item=home)),
+        (lambda cls: Pair[cls], lambda _, home: Pair({}, home)),
+        (lambda cls: Keyed[cls], lambda _, home: {"item": home}),
     ],
 )
-def test_put_over_an_unreadable_record_keeps_newer_fields_in_unions_tuples_and_root_models(db, annotation, holding):
+@pytest.mark.parametrize("inside", [False, True])
+def test_put_over_an_unreadable_record_keeps_newer_fields_at_any_depth(db, annotation, holding, inside):
     """The old class can't read the new record, whose state it does not know."""
-    short, full = make_dataclass("Short", [("city", str)]), make_dataclass("Full", [("city", str), ("zip", str, "")])
-    old, old_cls = version(("state", Literal["open"]), ("home", annotation(short)))
-    new, new_cls = version(("state", Literal["open", "held"]), ("home", annotation(full)))
+    old, old_record = laid_out(inside, ("state", Literal["open"]), ("home", annotation(Short)))
+    new, new_record = laid_out(inside, ("state", Literal["open", "held"]), ("home", annotation(Full)))
     new.prepare(db)
-    new.put(db, new_cls(1, "held", holding(full, full("a", "1"))))
-    old.put(db, old_cls(1, "open", holding(short, short("b"))))
+    new.put(db, new_record("held", holding(Full, Full("a", "1"))))
+    old.put(db, old_record("open", holding(Short, Short("b"))))
 
-    assert new.get(db, 1) == new_cls(1, "open", holding(full, full("b", "1")))
+    assert new.get(db, 1) == new_record("open", holding(Full, Full("b", "1")))
+
+
+@pytest.mark.parametrize(
+    ("of_card", "of_bank"),
+    [([("number", str)], [("iban", str)]), ([("kind", Literal["a", "c"])], [("kind", Literal["b", "d"])])],
+)
+def test_put_over_an_unreadable_record_tells_the_members_of_a_union_apart(db, of_card, of_bank):
+    """A card gains a field that a bank has already. The members differ in a required field, or in a tag."""
+    owner = ("owner", str, "")
+    short, full = make_dataclass("Short", of_card), make_dataclass("Full", [*of_card, owner])
+    bank = make_dataclass("Bank", [*of_bank, owner])
+    old, old_record = laid_out(True, ("state", Literal["open"]), ("pays", list[short | bank]))
+    new, new_record = laid_out(True, ("state", Literal["open", "held"]), ("pays", list[full | bank]))
+    new.prepare(db)
+    new.put(db, new_record("held", [full("a", "ana"), bank("b", "bo")]))
+    old.put(db, old_record("open", [short("a"), short("a")]))
+
+    assert new.get(db, 1) == new_record("open", [full("a", "ana"), full("a")])
+
+
+def test_put_over_an_unreadable_record_finds_a_moved_item(db):
+    """The old class spells the item differently: with a default, and in another order."""
+    short = make_dataclass("Short", [("floor", int, 0), ("city", str, "")])
+    old, old_cls = version(("state", Literal["open"]), ("past", list[short]))
+    new, new_cls = version(("state", Literal["open", "held"]), ("past", list[Full]))
+    new.prepare(db)
+    new.put(db, new_cls(1, "held", [Full("a", "1"), Full("b", "2")]))
+    old.put(db, old_cls(1, "open", [short(city="b")]))
+
+    assert new.get(db, 1) == new_cls(1, "open", [Full("b", "2")])
+
+
+@pytest.mark.parametrize("rewrites", [False, True])
+def test_items_of_a_set_keep_their_own_newer_fields(db, rewrites):
+    """The old class orders the set by other hashes."""
+    (old, _), (new, new_cls) = version(("homes", set[Short])), version(("homes", set[Full]))
+    record = new_cls(1, {Full(f"city {n}", str(n)) for n in range(20)})
+    new.prepare(db)
+    new.put(db, record)
+    if rewrites:
+        old.rewrite(db, "nothing", lambda fields: fields)
+    else:
+        old.put(db, old.get(db, 1))
+
+    assert new.get(db, 1) == record
+
+
+def test_dict_that_replaces_a_model_gets_none_of_its_newer_fields(db):
+    """They would be read as keys of the dict."""
+    (old, old_cls), (new, new_cls) = (version(("home", cls | dict[Literal["zip", "x"], str])) for cls in (Short, Full))
+    new.prepare(db)
+    new.put(db, new_cls(1, Full("a", "1")))
+    old.put(db, old_cls(1, {"x": "b"}))
+
+    assert old.get(db, 1) == old_cls(1, {"x": "b"})
+
+
+def test_put_is_refused_if_what_it_keeps_would_be_unreadable(db):
+    """A validator takes the stored key, and the class refuses its value."""
+    (old, old_cls), (new, new_cls) = (version(("tags", pairs(BeforeValidator, item))) for item in (str, int))
+    old.prepare(db)
+    old.put(db, old_cls(1, [("admin", "yes")]))
+    with pytest.raises(ValueError, match="delete the record first"):
+        new.put(db, new_cls(1, [("user", 2)]))
+    assert old.get(db, 1) == old_cls(1, [("admin", "yes")])
+
+    new.delete(db, 1)
+    new.put(db, new_cls(1, [("user", 2)]))
+    assert new.get(db, 1) == new_cls(1, [("user", 2)])
