@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kvorum_client.tables._order import sort_key
-
-if TYPE_CHECKING:
-    from collections.abc import Hashable, Iterator, Sequence
 
 ABSENT: Final = object()
 _SORT: Final = "$sort"
@@ -68,50 +65,3 @@ def fields_json(stored: bytes) -> bytes:
 def _with(fields: dict[str, Any], path: str, value: Any) -> dict[str, Any]:
     name, _, rest = path.partition(".")
     return fields | {name: _with(fields[name], rest, value) if rest else value}
-
-
-def merged(new: Any, old: Any, known: Any) -> Any:
-    """Return ``new`` with what a class does not know of ``old``, which it reads as ``known``."""
-    if old == known:
-        return new
-    kinds = {type(new), type(old), type(known)}
-    if kinds == {dict}:
-        unknown = {name: value for name, value in old.items() if name not in known}
-        return unknown | {name: merged(value, old.get(name), known.get(name)) for name, value in new.items()}
-    if kinds == {list} and len(old) == len(known):
-        stored = _in_order_of(known, old)
-        pairs = zip(new, _origins([*map(_to_json, new)], [*map(_to_json, known)]), strict=True)
-        return [item if at is None else merged(item, stored[at], known[at]) for item, at in pairs]
-    return new
-
-
-def _in_order_of(known: list[Any], old: list[Any]) -> list[Any]:
-    """The stored items in the order in which a class has read them. A set has another order than its JSON."""
-    shared = dict(_leaves(known, ())).keys() & dict(_leaves(old, ())).keys()
-
-    def content(item: Any) -> Hashable:
-        return frozenset((path, value) for path, value in _leaves(item, ()) if path in shared)
-
-    return [None if at is None else old[at] for at in _origins([*map(content, known)], [*map(content, old)])]
-
-
-def _leaves(value: Any, path: tuple[str, ...]) -> Iterator[tuple[tuple[str, ...], Any]]:
-    """The single values in a JSON value, each with the keys that lead to it."""
-    if isinstance(value, dict):
-        for name, inner in value.items():
-            yield from _leaves(inner, (*path, name))
-    elif isinstance(value, list):
-        for inner in value:
-            yield from _leaves(inner, path)
-    else:
-        yield path, value
-
-
-def _origins(new: Sequence[Hashable], known: Sequence[Hashable]) -> list[int | None]:
-    """For each new item the position of an equal known one; else its own position, if no other item came from there."""
-    positions: dict[Hashable, list[int]] = {}
-    for at, item in reversed([*enumerate(known)]):
-        positions.setdefault(item, []).append(at)
-    equal = [left.pop() if (left := positions.get(item)) else None for item in new]
-    free = set(range(len(known))).difference(equal)
-    return [at if origin is None and at in free else origin for at, origin in enumerate(equal)]

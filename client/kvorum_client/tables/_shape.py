@@ -16,13 +16,14 @@ import pydantic
 from pydantic import VERSION, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client.tables._merging import kept_names, merged
 from kvorum_client.tables._order import KIND_NAMES, MISSING, kind_of, sort_key
-from kvorum_client.tables._rows import Row, fields_json, merged
+from kvorum_client.tables._rows import Row, fields_json
 from kvorum_client.tables._schema import Schema
 from kvorum_client.tables._values import fields_of, first_change, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Container, Iterator, Sequence
 
     from pydantic.fields import FieldInfo
 
@@ -80,16 +81,27 @@ class Shape[R]:
         except ValidationError:
             known = self._schema.declared(old.fields) | dict(self._readable_fields(row, old))
         whole = self._keeping(row, old, known)
-        if whole.fields == row.fields:
+        if whole.fields == row.fields or self._reads_alike(row, whole):
             return whole
-        try:  # a validator, or another member of a union, may take a kept key for its own
-            return self._keeping(row, whole, self._dump(self.record(whole.encode())))
+        # A validator, or another member of a union, takes some kept keys for its own. So the class knows those.
+        kept = {*kept_names(whole.fields, row.fields)}
+        own = {name for name in kept if not self._reads_alike(row, self._keeping(row, old, known, kept - {name}))}
+        whole = self._keeping(row, old, known, own)
+        if not self._reads_alike(row, whole):
+            raise self._refusal()
+        return whole
+
+    def _reads_alike(self, row: Row, whole: Row) -> bool:
+        try:
+            return first_change(self.record(row.encode()), self.record(whole.encode())) is None
         except ValidationError as error:
-            msg = (
-                f"{self._cls.__name__} cannot read the record with the stored fields that a put would keep."
-                " Rewrite the table, or delete the record first"
-            )
-            raise ValueError(msg) from error
+            raise self._refusal() from error
+
+    def _refusal(self) -> ValueError:
+        return ValueError(
+            f"{self._cls.__name__} would not read the record back with the stored fields that a put keeps."
+            " Rewrite the table, or delete the record first"
+        )
 
     def _readable_fields(self, row: Row, old: Row) -> Iterator[tuple[str, Any]]:
         """The lists and objects of an unreadable row as the class reads them, each among the fields of a new row."""
@@ -112,8 +124,8 @@ class Shape[R]:
         row = self.row(record)
         return record, self._keeping(row, given, row.fields)
 
-    def _keeping(self, row: Row, old: Row, known: dict[str, Any]) -> Row:
-        whole = Row(merged(row.fields, old.fields, known), dict(row.sort))
+    def _keeping(self, row: Row, old: Row, known: dict[str, Any], dropped: Container[str] = ()) -> Row:
+        whole = Row(merged(row.fields, old.fields, known, dropped), dict(row.sort))
         for path in old.sort.keys() - row.sort.keys():
             if whole.at(path) == old.at(path) and not self._declares(path):
                 whole.sort[path] = old.sort[path]

@@ -1,5 +1,6 @@
 """A class that changes gets exact indexes or a refusal, and running code goes on."""
 
+import itertools
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
@@ -9,6 +10,7 @@ from uuid import UUID
 
 import pytest
 from pydantic import (
+    AfterValidator,
     BaseModel,
     BeforeValidator,
     Field,
@@ -388,3 +390,56 @@ def test_put_is_refused_if_what_it_keeps_would_be_unreadable(db):
     new.delete(db, 1)
     new.put(db, new_cls(1, [("user", 2)]))
     assert new.get(db, 1) == new_cls(1, [("user", 2)])
+
+
+@pytest.mark.parametrize(
+    ("collection", "annotation", "values"),
+    [
+        (set, tuple[int, ...], [*itertools.permutations(range(4)), (1,), (1, 1)]),
+        (set, frozenset[int], [frozenset([8 * n + 8, 8 * n, 8 * n + 16]) for n in range(20)]),
+        (list, Annotated[str, AfterValidator(str.lower)], ["A", "a", "B", "c"]),
+    ],
+)
+def test_items_that_look_alike_keep_their_own_newer_fields(db, collection, annotation, values):
+    """They differ in the order of a tuple, hold sets themselves, or become equal by the old class's validator."""
+    short = make_dataclass("Short", [("value", annotation)], frozen=True)
+    full = make_dataclass("Full", [("value", str if collection is list else annotation), ("note", int)], frozen=True)
+    (old, _), (new, new_cls) = version(("items", collection[short])), version(("items", collection[full]))
+    new.prepare(db)
+    new.put(db, new_cls(1, collection(full(value, note) for note, value in enumerate(values))))
+    old.put(db, old.get(db, 1))
+
+    notes = {item.note: item.value for item in new.get(db, 1).items}
+    assert notes == {note: value.lower() if collection is list else value for note, value in enumerate(values)}
+
+
+def test_set_that_shrinks_for_older_code_keeps_the_newer_fields_of_its_other_items(db):
+    """Two items differ only in a newer field, so the old class reads them as one."""
+    (old, _), (new, new_cls) = version(("homes", set[Short])), version(("homes", set[Full]))
+    new.prepare(db)
+    new.put(db, new_cls(1, {Full("a", "1"), Full("a", "2"), Full("b", "3")}))
+    old.put(db, old.get(db, 1))
+
+    assert new.get(db, 1).homes in [{Full("a", zip_code), Full("b", "3")} for zip_code in "12"]
+
+
+class Renamed(BaseModel):
+    id: int
+    buyer: str
+
+    @model_validator(mode="before")
+    @classmethod
+    def rename(cls, given):
+        return given | {"buyer": given["customer"]} if "customer" in given else given
+
+
+def test_old_name_that_a_validator_renames_does_not_undo_a_put(db):
+    """The other unknown field stays."""
+    old, old_cls = version(("customer", str, "dropped"), ("note", str, ""))
+    new = kvorum.Table("thing", Renamed, key="id")
+    old.prepare(db)
+    old.put(db, old_cls(1, "ana", "kept"))
+    new.put(db, Renamed(id=1, buyer="bo"))
+
+    assert new.get(db, 1).buyer == "bo"
+    assert old.get(db, 1) == old_cls(1, "dropped", "kept")

@@ -1,0 +1,91 @@
+"""Carries the stored fields that a class does not know into the JSON of a new record."""
+
+from __future__ import annotations
+
+import itertools
+import json
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from collections.abc import Container, Hashable, Iterator
+
+type _Items = dict[int, Any]
+"""Some items of a list, by their positions."""
+
+
+def merged(new: Any, old: Any, known: Any, dropped: Container[str]) -> Any:
+    """Return ``new`` with the keys of ``old`` that are not ``dropped``, and that its reading ``known`` lacks."""
+    if old == known:
+        return new
+    kinds = {type(new), type(old), type(known)}
+    if kinds == {dict}:
+        unknown = {name: value for name, value in old.items() if name not in known and name not in dropped}
+        return unknown | {name: merged(value, old.get(name), known.get(name), dropped) for name, value in new.items()}
+    if kinds == {list}:
+        stored = _stored_items(known, old)
+        pairs = zip(new, _origins(new, known), strict=True)
+        return [item if at is None else merged(item, stored.get(at), known[at], dropped) for item, at in pairs]
+    return new
+
+
+def kept_names(whole: Any, new: Any) -> Iterator[str]:
+    """The keys that `merged` has added to ``new``, at any depth."""
+    if isinstance(new, dict):
+        yield from whole.keys() - new.keys()
+        for name, inner in new.items():
+            yield from kept_names(whole[name], inner)
+    elif isinstance(new, list):
+        for pair in zip(whole, new, strict=True):
+            yield from kept_names(*pair)
+
+
+def _origins(new: list[Any], known: list[Any]) -> list[int | None]:
+    """For each new item the position of an equal known one; else its own position, if no other item came from there."""
+    equal = _equal(dict(enumerate(map(json.dumps, new))), dict(enumerate(map(json.dumps, known))))
+    free = set(range(len(known))).difference(equal.values())
+    return [equal.get(at, at if at in free else None) for at in range(len(new))]
+
+
+def _stored_items(known: list[Any], old: list[Any]) -> _Items:
+    """
+    For each item that a class has read, the stored one. A set is read in another order than it was stored in.
+
+    The closest matches go first. The items that a validator has changed are left over, and pair in their order.
+    """
+    read, stored, found = dict(enumerate(known)), dict(enumerate(old)), {}
+    for ordered, in_place in itertools.product((True, False), repeat=2):
+        for at, source in _equal(*_contents(read, stored, ordered=ordered, in_place=in_place)).items():
+            del read[at]
+            found[at] = stored.pop(source)
+    return found | dict(zip(read, stored.values(), strict=False))
+
+
+def _contents(read: _Items, stored: _Items, *, ordered: bool, in_place: bool) -> Iterator[dict[int, Hashable]]:
+    """What to compare the items of each side by: the values of the fields that both sides have."""
+    sides = [{at: _leaves(item, (), ordered=ordered) for at, item in side.items()} for side in (read, stored)]
+    shared = set.intersection(*({*dict(itertools.chain(*side.values()))} for side in sides))
+    for side in sides:
+        yield {at: (at if in_place else None, _only(shared, leaves)) for at, leaves in side.items()}
+
+
+def _only(paths: set[Hashable], leaves: list[tuple[Hashable, Any]]) -> Hashable:
+    return frozenset((path, value) for path, value in leaves if path in paths)
+
+
+def _leaves(value: Any, path: tuple[Hashable, ...], *, ordered: bool) -> list[tuple[Hashable, Any]]:
+    """The single values in a JSON value, each with its path. Only an ordered path has the positions in lists."""
+    if isinstance(value, dict):
+        parts = [*value.items()]
+    elif isinstance(value, list):
+        parts = [(at if ordered else None, inner) for at, inner in enumerate(value)]
+    else:
+        return [(path, value)]
+    return [leaf for step, inner in parts for leaf in _leaves(inner, (*path, step), ordered=ordered)]
+
+
+def _equal(wanted: dict[int, Hashable], held: dict[int, Hashable]) -> dict[int, int]:
+    """For the position of each wanted value, that of the first equal held one that is still free."""
+    positions: dict[Hashable, list[int]] = {}
+    for at, value in reversed(held.items()):
+        positions.setdefault(value, []).append(at)
+    return {at: left.pop() for at, value in wanted.items() if (left := positions.get(value))}
