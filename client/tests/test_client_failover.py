@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from dataclasses import replace
 from random import Random
 
@@ -464,6 +465,22 @@ async def test_set_at_a_node_that_is_full_uses_the_open_connections(nodes):
         assert nodes[0].count("setKey") == 501
         assert 1 <= nodes[0].refused <= 5
         assert client.caller.nodes.pools[nodes[0].endpoint].rest_s <= 0
+
+
+async def test_call_that_ends_during_a_rest_names_the_unreachable_node():
+    """It makes no attempt of its own, but a wrong port must not look like a slow cluster."""
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        endpoint = f"127.0.0.1:{deaf.getsockname()[1]}"
+        async with KvorumClient([endpoint]) as client:
+            address = client.caller.nodes.pools[endpoint].address
+            while not address.unreachable:
+                with pytest.raises(UnavailableError):
+                    await client.ping(timeout_s=0.1)
+            address.rest_until += 3600
+
+            with pytest.raises(UnavailableError, match=f"could be asked; cannot connect to {endpoint}"):
+                await client.ping(timeout_s=0.1)
 
 
 async def test_client_under_load_opens_further_connections(nodes):

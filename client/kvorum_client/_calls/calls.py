@@ -558,8 +558,16 @@ class Caller:
             if not await self._goes_on(method.name, retry, failed, deadline):
                 break
             pool = sent = None
-        cause, unknown = self.nodes.cause(failed.latest), failed.leave_unknown(fields)
-        raise _final(cause, failed.answer, method.name, kind, unknown=unknown, fault=self._fault(deadline))
+        cause, unknown = self._cause(method.name, failed), failed.leave_unknown(fields)
+        raise _final(cause, failed.answer, kind, unknown=unknown, fault=self._fault(deadline))
+
+    def _cause(self, name: str, failed: _Failures) -> KvorumError:
+        """Why a call has failed. One that made no attempt may have waited out the rest after an earlier dial."""
+        if (problem := self.nodes.cause(failed.latest)) is not None:
+            return problem
+        text = f"{name} ran out of time before a node could be asked"
+        unreachable = ", ".join(endpoint for endpoint, pool in self.nodes.pools.items() if pool.address.unreachable)
+        return UnavailableError(f"{text}; cannot connect to {unreachable}" if unreachable else text)
 
     def _goes_to_leader(self, kind: CallKind, *, prefer_leader: bool) -> bool:
         return prefer_leader and (self._reads_at_leader or kind in (CallKind.WRITE, CallKind.RENEWAL, CallKind.CACHE))
@@ -801,9 +809,8 @@ def _concerns_data(method: Method, kind: CallKind) -> bool:
 
 
 def _final(
-    problem: KvorumError | None,
+    problem: KvorumError,
     answer: KvorumError | None,
-    name: str,
     kind: CallKind,
     *,
     unknown: bool,
@@ -815,14 +822,11 @@ def _final(
     Args:
         problem: Of the last attempt.
         answer: The last one that came from a node.
-        name: The method.
-        kind: What it does.
+        kind: What the method does.
         unknown: Whether an attempt may have done the write.
         fault: What is wrong with the cluster, if that is known.
     """
-    if problem is None:
-        problem = UnavailableError(f"{name} ran out of time before a node could be asked")
-    elif isinstance(problem, ConnectionLostError):
+    if isinstance(problem, ConnectionLostError):
         lost = ReadTimeoutError if kind is not CallKind.WRITE else OutcomeUnknownError
         problem = lost(str(problem), endpoint=problem.endpoint)
     if answer is not None and problem.code is None:
