@@ -8,13 +8,14 @@ import pytest
 
 import kvorum
 from tests.support.harness import DEFAULT_SEGMENTS, ask, says
-from tests.support.volumes import small_volume
+from tests.support.volumes import grow, small_volume
 from tests.support.waiting import eventually
 
 MEBIBYTE = 1 << 20
 VOLUME = 32 * MEBIBYTE
 SETTINGS = f"{DEFAULT_SEGMENTS}\n[mvcc]\nretention_seconds = 1\n"
 DISCARDS = "discards its data, and joins anew"
+TOO_FULL = "this node starts by itself once there is space"
 
 
 @pytest.fixture
@@ -49,7 +50,11 @@ async def has_rejoined(cluster):
 
 @pytest.mark.extended
 async def test_node_that_has_filled_its_volume_rejoins_after_deletes(cluster):
-    """It is killed while it is full. The keys that are left take more than the volume has free."""
+    """
+    It is killed while it is full. The keys that are left take more than the volume has free.
+
+    A start copies the log's last group, whose size is chance. If that does not fit, the volume grows, as the docs say.
+    """
     await cluster.serve()
     node = cluster.nodes[0]
     async with connect(cluster) as db:
@@ -58,6 +63,9 @@ async def test_node_that_has_filled_its_volume_rejoins_after_deletes(cluster):
         await says(node, "the other nodes' stores are larger")
         node.kill()
         node.start()
+        await eventually(lambda: '"started"' in node.last_words or TOO_FULL in node.last_words, "it starts or waits")
+        if TOO_FULL in node.last_words:
+            grow(cluster.data_directory(0), VOLUME + 5 * MEBIBYTE)
         await db.clear("deleted")
         await has_rejoined(cluster)
         assert await db.count("kept") == 40

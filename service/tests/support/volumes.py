@@ -23,6 +23,11 @@ def small_volume(folder, size, before_unmount=lambda: None, inodes=None):
         subprocess.run(["umount", "--lazy", str(folder)], check=False)
 
 
+def grow(folder, size):
+    """Gives a small volume a larger size."""
+    subprocess.run(["mount", "-o", f"remount,size={size}", str(folder)], check=True)
+
+
 def use_up_inodes(folder):
     """Takes all inodes of a volume; returns the folder that holds them."""
     (filler := folder / "filler").mkdir()
