@@ -9,17 +9,21 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from collections.abc import Container, Hashable, Iterator
 
+type Kept = tuple[frozenset[str], str]
+"""A stored key that a class does not know, after the keys of the new object that gets it. Those tell models apart."""
+
 type _Items = dict[int, Any]
 """Some items of a list, by their positions."""
 
 
-def merged(new: Any, old: Any, known: Any, dropped: Container[str]) -> Any:
+def merged(new: Any, old: Any, known: Any, dropped: Container[Kept]) -> Any:
     """Return ``new`` with the keys of ``old`` that are not ``dropped``, and that its reading ``known`` lacks."""
     if old == known:
         return new
     kinds = {type(new), type(old), type(known)}
     if kinds == {dict}:
-        unknown = {name: value for name, value in old.items() if name not in known and name not in dropped}
+        beside = frozenset(new)
+        unknown = {name: value for name, value in old.items() if name not in known and (beside, name) not in dropped}
         return unknown | {name: merged(value, old.get(name), known.get(name), dropped) for name, value in new.items()}
     if kinds == {list}:
         stored = _stored_items(known, old)
@@ -28,15 +32,15 @@ def merged(new: Any, old: Any, known: Any, dropped: Container[str]) -> Any:
     return new
 
 
-def kept_names(whole: Any, new: Any) -> Iterator[str]:
+def kept_keys(whole: Any, new: Any) -> Iterator[Kept]:
     """The keys that `merged` has added to ``new``, at any depth."""
     if isinstance(new, dict):
-        yield from whole.keys() - new.keys()
+        yield from itertools.product([frozenset(new)], whole.keys() - new.keys())
         for name, inner in new.items():
-            yield from kept_names(whole[name], inner)
+            yield from kept_keys(whole[name], inner)
     elif isinstance(new, list):
         for pair in zip(whole, new, strict=True):
-            yield from kept_names(*pair)
+            yield from kept_keys(*pair)
 
 
 def _origins(new: list[Any], known: list[Any]) -> list[int | None]:

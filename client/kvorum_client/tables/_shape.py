@@ -16,7 +16,7 @@ import pydantic
 from pydantic import VERSION, TypeAdapter, ValidationError
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._merging import kept_names, merged
+from kvorum_client.tables._merging import Kept, kept_keys, merged
 from kvorum_client.tables._order import KIND_NAMES, MISSING, kind_of, sort_key
 from kvorum_client.tables._rows import Row, fields_json
 from kvorum_client.tables._schema import Schema
@@ -81,19 +81,22 @@ class Shape[R]:
         except ValidationError:
             known = self._schema.declared(old.fields) | dict(self._readable_fields(row, old))
         whole = self._keeping(row, old, known)
-        if whole.fields == row.fields or self._reads_alike(row, whole):
+        if whole.fields == row.fields:
+            return whole
+        record = self.record(row.encode())
+        if self._reads_as(record, whole):
             return whole
         # A validator, or another member of a union, takes some kept keys for its own. So the class knows those.
-        kept = {*kept_names(whole.fields, row.fields)}
-        own = {name for name in kept if not self._reads_alike(row, self._keeping(row, old, known, kept - {name}))}
+        kept = {*kept_keys(whole.fields, row.fields)}
+        own = {key for key in kept if not self._reads_as(record, self._keeping(row, old, known, kept - {key}))}
         whole = self._keeping(row, old, known, own)
-        if not self._reads_alike(row, whole):
+        if not self._reads_as(record, whole):
             raise self._refusal()
         return whole
 
-    def _reads_alike(self, row: Row, whole: Row) -> bool:
+    def _reads_as(self, record: R, whole: Row) -> bool:
         try:
-            return first_change(self.record(row.encode()), self.record(whole.encode())) is None
+            return first_change(record, self.record(whole.encode())) is None
         except ValidationError as error:
             raise self._refusal() from error
 
@@ -124,7 +127,7 @@ class Shape[R]:
         row = self.row(record)
         return record, self._keeping(row, given, row.fields)
 
-    def _keeping(self, row: Row, old: Row, known: dict[str, Any], dropped: Container[str] = ()) -> Row:
+    def _keeping(self, row: Row, old: Row, known: dict[str, Any], dropped: Container[Kept] = ()) -> Row:
         whole = Row(merged(row.fields, old.fields, known, dropped), dict(row.sort))
         for path in old.sort.keys() - row.sort.keys():
             if whole.at(path) == old.at(path) and not self._declares(path):

@@ -443,3 +443,20 @@ def test_old_name_that_a_validator_renames_does_not_undo_a_put(db):
 
     assert new.get(db, 1).buyer == "bo"
     assert old.get(db, 1) == old_cls(1, "dropped", "kept")
+
+
+class RenamedWithHome(Renamed):
+    home: Short
+
+
+def test_old_name_that_a_validator_renames_stays_in_another_model(db):
+    """There it is a field that the class does not know."""
+    home = make_dataclass("Home", [("city", str), ("customer", str, "lost")])
+    old, old_cls = version(("home", home), ("customer", str, "dropped"))
+    new = kvorum.Table("thing", RenamedWithHome, key="id")
+    old.prepare(db)
+    old.put(db, old_cls(1, home("a", "kept"), "ana"))
+    new.put(db, RenamedWithHome(id=1, buyer="bo", home=Short("b")))
+
+    assert new.get(db, 1).buyer == "bo"
+    assert old.get(db, 1) == old_cls(1, home("b", "kept"), "dropped")
