@@ -56,12 +56,26 @@ def _stored_items(known: list[Any], old: list[Any]) -> _Items:
 
     The closest matches go first. The items that a validator has changed are left over, and pair in their order.
     """
-    read, stored, found = dict(enumerate(known)), dict(enumerate(old)), {}
+    found = {at: item for at, item in enumerate(old[: len(known)]) if _agree(known[at], item)}
+    read, stored = _without(known, found), _without(old, found)
     for ordered, in_place in itertools.product((True, False), repeat=2):
         for at, source in _equal(*_contents(read, stored, ordered=ordered, in_place=in_place)).items():
             del read[at]
             found[at] = stored.pop(source)
     return found | dict(zip(read, stored.values(), strict=False))
+
+
+def _without(items: list[Any], found: _Items) -> _Items:
+    return {at: item for at, item in enumerate(items) if at not in found}
+
+
+def _agree(read: Any, stored: Any) -> bool:
+    """Whether two JSON values are equal in the keys that both have."""
+    if isinstance(read, dict) and isinstance(stored, dict):
+        return all(_agree(read[name], stored[name]) for name in read.keys() & stored.keys())
+    if isinstance(read, list) and isinstance(stored, list):
+        return len(read) == len(stored) and all(map(_agree, read, stored, strict=True))
+    return bool(read == stored)
 
 
 def _contents(read: _Items, stored: _Items, *, ordered: bool, in_place: bool) -> Iterator[dict[int, Hashable]]:

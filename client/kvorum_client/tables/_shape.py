@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import functools
 import json
+import operator
 from contextlib import suppress
 from datetime import date, datetime
 from decimal import Decimal
@@ -81,30 +82,33 @@ class Shape[R]:
         except ValidationError:
             known = self._schema.declared(old.fields) | dict(self._readable_fields(row, old))
         whole = self._keeping(row, old, known)
-        if whole.fields == row.fields:
-            return whole
-        record = self.record(row.encode())
-        if self._reads_as(record, whole):
-            return whole
-        # A validator, or another member of a union, takes some kept keys for its own. So the class knows those.
-        kept = {*kept_keys(whole.fields, row.fields)}
-        own = {key for key in kept if not self._reads_as(record, self._keeping(row, old, known, kept - {key}))}
-        whole = self._keeping(row, old, known, own)
-        if not self._reads_as(record, whole):
-            raise self._refusal()
-        return whole
-
-    def _reads_as(self, record: R, whole: Row) -> bool:
         try:
-            return first_change(record, self.record(whole.encode())) is None
+            if whole.fields == row.fields or self._reads_alike(row, whole):
+                return whole
         except ValidationError as error:
-            raise self._refusal() from error
+            msg = (
+                f"{self._cls.__name__} would not read the record back with the stored fields that a put keeps."
+                " Rewrite the table, or delete the record first"
+            )
+            raise ValueError(msg) from error
+        return self._keeping_harmless(row, old, known, {*kept_keys(whole.fields, row.fields)})
 
-    def _refusal(self) -> ValueError:
-        return ValueError(
-            f"{self._cls.__name__} would not read the record back with the stored fields that a put keeps."
-            " Rewrite the table, or delete the record first"
-        )
+    def _keeping_harmless(self, row: Row, old: Row, known: dict[str, Any], dropped: set[Kept]) -> Row:
+        """Take back each dropped key that changes no reading. A validator, or a union's member, knows the others."""
+        for key in sorted(dropped, key=operator.itemgetter(1)):
+            try:
+                if self._reads_alike(row, self._keeping(row, old, known, dropped - {key})):
+                    dropped.remove(key)
+            except Exception as error:  # noqa: BLE001 - a validator may raise anything for a part of the keys it takes
+                pass_on(error)
+        return self._keeping(row, old, known, dropped)
+
+    def _reads_alike(self, row: Row, whole: Row) -> bool:
+        """If the class forbids a kept key, it reads ``whole`` without any extra fields, so that reading counts too."""
+        read, text = self.record(whole.encode()), _ANY.dump_json(row.fields)
+        if first_change(self._load(text), read) is None:
+            return True
+        return first_change(self._validate(text, "ignore"), read) is None
 
     def _readable_fields(self, row: Row, old: Row) -> Iterator[tuple[str, Any]]:
         """The lists and objects of an unreadable row as the class reads them, each among the fields of a new row."""

@@ -460,3 +460,78 @@ def test_old_name_that_a_validator_renames_stays_in_another_model(db):
 
     assert new.get(db, 1).buyer == "bo"
     assert old.get(db, 1) == old_cls(1, home("b", "kept"), "dropped")
+
+
+class Line(BaseModel):
+    buyer: str
+    count: int = 1
+    gift: bool = False
+
+    @model_validator(mode="before")
+    @classmethod
+    def rename(cls, given):
+        return given | {"buyer": given["customer"]} if "customer" in given else given
+
+
+def test_items_of_three_generations_stay_in_their_places(db):
+    """Their stored shapes differ, and a default of one is a stored value of the next."""
+    (old, old_cls), (new, _) = version(("lines", list[dict[str, Any]])), version(("lines", list[Line]))
+    lines = [{"customer": "a"}, {"customer": "b", "count": 1}, {"customer": "c", "count": 1, "gift": False}]
+    old.prepare(db)
+    old.put(db, old_cls(1, lines))
+    new.rewrite(db, "nothing", lambda fields: fields)
+
+    assert [line.buyer for line in new.get(db, 1).lines] == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize("awaited", [{"first"}, {"first", "last"}])
+def test_old_names_that_a_validator_joins_do_not_undo_a_put(db, awaited):
+    """The validator looks for one of the names, or for both."""
+
+    class Joined(BaseModel):
+        id: int
+        name: str
+
+        @model_validator(mode="before")
+        @classmethod
+        def join(cls, given):
+            return given | {"name": given["first"] + given["last"]} if awaited <= given.keys() else given
+
+    old, old_cls = version(("first", str, ""), ("last", str, ""), ("note", str, ""))
+    new = kvorum.Table("thing", Joined, key="id")
+    old.prepare(db)
+    old.put(db, old_cls(1, "a", "b", "kept"))
+    new.put(db, Joined(id=1, name="cd"))
+
+    assert (new.get(db, 1).name, old.get(db, 1).note) == ("cd", "kept")
+
+
+class Closed(BaseModel, extra="forbid"):
+    id: int
+    home: Open
+
+
+class ClosedWithNote(Closed):
+    note: str = ""
+
+
+def test_class_that_forbids_other_fields_keeps_them_beside_a_model_that_allows_them(db):
+    """Newer code reads both the kept field and the extra one."""
+    old, new = (kvorum.Table("thing", cls, key="id") for cls in (Closed, ClosedWithNote))
+    new.prepare(db)
+    new.put(db, ClosedWithNote(id=1, home=Open(), note="kept"))
+    old.put(db, Closed(id=1, home=Open(floor=5)))
+
+    assert new.get(db, 1) == ClosedWithNote(id=1, home=Open(floor=5), note="kept")
+
+
+def test_item_that_a_validator_changes_does_not_take_the_place_of_another(db):
+    """It reads as the second item is stored, and only the third has a count."""
+    line = make_dataclass("Line", [("buyer", Annotated[str, AfterValidator(str.lower)]), ("count", int, 1)])
+    (old, _), (new, new_cls) = version(("lines", list[line])), version(("lines", list[dict[str, Any]]))
+    lines = [{"buyer": "A", "note": 0}, {"buyer": "a", "note": 1}, {"buyer": "b", "note": 2, "count": 3}]
+    new.prepare(db)
+    new.put(db, new_cls(1, lines))
+    old.put(db, old.get(db, 1))
+
+    assert [line["note"] for line in new.get(db, 1).lines] == [0, 1, 2]
