@@ -351,9 +351,10 @@ struct GetKeysRequest {
   24: optional bool reverse = false,
   52: optional bool with_sizes,
   56: optional string witnesses,
+  77: optional bool with_expired,
 }
 
-/** `count` is of this page. */
+/** `count` is of this page. `with_expired` says that the keys include those that have expired and are not deleted yet. */
 struct GetKeysResponse {
   1: required list<binary> keys,
   2: required bool success,
@@ -366,6 +367,7 @@ struct GetKeysResponse {
   22: optional string leader_endpoint,
   23: optional binary next_key,
   53: optional list<i64> sizes,
+  77: optional bool with_expired,
 }
 
 // --- transactions --------------------------------------------------------------------------------------------------

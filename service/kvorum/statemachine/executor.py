@@ -487,7 +487,7 @@ class KvStoreExecutor:
         view, now = self._engine.snapshot(), self.applied_index
         clears = self._clears.within(begin, end) if version is not None and self._clears else ()
         at = now if version is None else version
-        hidden = self._hidden_at(view, at)
+        hidden = None if query.with_expired else self._hidden_at(view, at)
         rows: Iterator[tuple[bytes, bytes] | None]
         if version is not None and clears and clears[-1].version > version:
             rows = PastRange(view, clears, version).rows(begin, end, reverse=query.reverse)

@@ -76,6 +76,8 @@ class RangeQuery(NamedTuple):
     """Bound on keys plus values; at least one pair is returned if any qualifies."""
     keys_only: bool = False
     """Values are not wanted: those that come all the same mean nothing."""
+    with_expired: bool = False
+    """Overdue keys are wanted too: a watcher has not heard of their end."""
 
 
 class RangeResult(NamedTuple):

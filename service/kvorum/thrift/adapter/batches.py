@@ -155,6 +155,7 @@ class KeysCall(RangeCall, method="getKeys"):
             reverse=request.reverse,
             bytes_max=SIZED_PAGE_BYTES if request.with_sizes else SMALL_REPLY_BYTES,
             keys_only=not request.with_sizes,
+            with_expired=bool(request.with_expired),
         )
 
     def _encode_on(self, result: RangeResult, done: int) -> None:  # noqa: ARG002 - a page is small enough for one step
@@ -166,4 +167,5 @@ class KeysCall(RangeCall, method="getKeys"):
             has_more=result.has_more,
             next_key=result.next_key,
             read_version=self.version,
+            with_expired=self.query.with_expired or None,
         )

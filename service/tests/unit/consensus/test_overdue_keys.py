@@ -88,6 +88,12 @@ def test_node_is_ready_at_once_and_no_read_shows_what_ran_out():
     assert keys(state) == [b"kept", b"later"]
 
 
+def test_range_shows_overdue_keys_if_asked():
+    """A watcher still has them, and must learn of them if a clear takes them away."""
+    state = after_downtime().state
+    assert keys(state, state.applied_index, begin=LAST, with_expired=True) == [LAST, b"kept", b"later"]
+
+
 def test_embedded_node_deletes_them_all_first():
     """`connect` waits for it."""
     assert after_downtime(time=EMBEDDED).state.lifetimes.keys_expired_total == 600
