@@ -16,6 +16,7 @@ from cluster.earlier import CLUSTER_VERSION, COMMIT, unpack
 from cluster.images import build
 from cluster.release import CHART, NAME, ROOT, Release
 from cluster.writers import Writers
+from kvorum.core.cluster_version import NEWEST
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -151,6 +152,7 @@ def test_upgrade_and_rollback_by_the_manual(release: Release, tmp_path: Path) ->
     no_call_failed(running)
 
 
+@pytest.mark.skipif(CLUSTER_VERSION == NEWEST, reason="the previous release opens all data of this one")
 def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(release: Release, tmp_path: Path) -> None:
     """The first revision has this chart with the previous image. The hook reads the cluster version over TLS."""
     _, image = earlier(tmp_path)
@@ -158,10 +160,11 @@ def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(releas
     old.install({"tls.required": True}, replicas=1, wait=False)
     old.rolled_out()
     upgrade(release, "--reuse-values", "--wait")
-    release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", "until kvorum status | grep 'version 10'; do sleep 1; done")
+    risen = f"until kvorum status | grep 'version {NEWEST}'; do sleep 1; done"
+    release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", risen)
     before = pod_ids(release)
 
-    with pytest.raises(CommandError, match=f"cluster version is 10, and the image knows up to {CLUSTER_VERSION}"):
+    with pytest.raises(CommandError, match=f"cluster version is {NEWEST}, and the image knows up to {CLUSTER_VERSION}"):
         run(["helm", "--namespace", release.namespace, "rollback", NAME, "1"], timeout_s=300)
     with pytest.raises(CommandError, match="cannot open the data"):
         upgrade(old, "--reuse-values")

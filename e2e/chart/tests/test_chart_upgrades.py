@@ -137,7 +137,7 @@ class Running:
         return hook.main(json.loads(container["args"][0]) | {"headless": "127.0.0.1"})
 
 
-@pytest.mark.parametrize(("version", "warned"), [("0.12.0", True), ("0.13.0", False)])
+@pytest.mark.parametrize(("version", "warned"), [("0.12.0", True), ("0.13.0", NEWEST > 10), ("0.14.0", False)])
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
     """The label of the StatefulSet names the release that runs."""
     running = Running()

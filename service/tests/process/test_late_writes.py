@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import signal
 import socket
 import threading
@@ -15,7 +16,6 @@ import kvorum
 from kvorum_client import ClientClosedError, KvorumClient
 from kvorum_client._calls import fence
 from kvorum_client._monitor.leader import LeaderTracker
-from tests.releases.released import PREVIOUS
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import eventually
 from tests.support.wire import Incomplete, Reader
@@ -115,13 +115,11 @@ def today(tmp_path_factory):
         yield cluster.nodes[0]
 
 
-@pytest.fixture(scope="module")
-def without_fences(tmp_path_factory):
-    """At cluster version 8, as a `file:` directory that a process of 0.12.0 owns."""
-    cluster = Cluster(tmp_path_factory.mktemp("previous"), 1, "[cluster]\nversion_max = 8\n")
-    cluster.nodes[0].program = PREVIOUS.program
-    with shared(cluster):
-        yield cluster.nodes[0]
+@pytest.fixture
+def without_fences(today, monkeypatch):
+    """The client sends no fence, as before it has learned the cluster version."""
+    monkeypatch.setattr(fence, "FENCES", math.inf)
+    return today
 
 
 @pytest.fixture
@@ -239,7 +237,7 @@ async def test_read_after_a_timeout_tells_the_fate_of_the_write(delay):
     ids=["today", "without_fences"],
 )
 async def test_flood_of_cancelled_writes_takes_one_fence(delay, url, request_name, requests):
-    """Below cluster version 9, each of them takes an empty commit."""
+    """Without fences, each of them takes an empty commit."""
     async with kvorum.connect_async(url) as db:
         await db.set("warm", 1)
         await give_up(delay, *(db.set(("k", number), LATE.decode()) for number in range(100)))

@@ -43,6 +43,7 @@ def built():
         kvorum_client.WatchRange(b"a", b"b"),
         kvorum.Leader("ana", 7),
         kvorum.LockHolder("ana", 7),
+        kvorum.Page([{"id": 7}], "cursor"),
         kvorum.Subspace(("shop", 7)),
         kvorum.Versionstamp(bytes(range(10)), 1),
         kvorum.WorkerInfo("7", "ana", ("default",), 2, 1.5, alive=True),
@@ -62,8 +63,8 @@ def returned(db):
     found += [add.enqueue(1, 2).info(), app.queue("default").stats(), *app.list_schedules()]
     flags = db / "flags"
     flags.set_many({"a": 1, "b": 2})
-    with flags.mirror() as mirror:
-        return [*found, mirror.snapshot(), kvorum.RateLimiter(db, "api", 5, per=60).hit("ana")]
+    with flags.mirror() as mirror, flags.commits() as feed:
+        return [*found, next(feed), mirror.snapshot(), kvorum.RateLimiter(db, "api", 5, per=60).hit("ana")]
 
 
 def main():

@@ -110,7 +110,7 @@ def output(command: list[str], **environment: str) -> str:
     return stdout
 
 
-PREVIOUS = Release("0.12.0", 9, "970520fd630391a94fb48177937d04ca561fda7f")
+PREVIOUS = Release("0.13.0", 10, "3371840629624b8180351fa9f21ebf35d6aa39a5")
 EARLIER = (
     Release("0.1.0", 1),
     Release("0.2.0", 5),
@@ -123,6 +123,7 @@ EARLIER = (
     Release("0.9.0", 9),
     Release("0.10.0", 9),
     Release("0.11.0", 9),
+    Release("0.12.0", 9),
     PREVIOUS,
 )
 TODAY = Release(kvorum.__version__, None)

@@ -5,6 +5,7 @@ import json
 
 import pytest
 
+from kvorum.core.cluster_version import NEWEST
 from tests.process.console_page import Page
 from tests.releases.released import PREVIOUS, output
 from tests.support.harness import administer
@@ -26,5 +27,5 @@ async def test_each_release_reads_the_pages_of_the_other(make_cluster):
         assert [member["health"] for member in view["members"]] == ["healthy"] * 3
     problems = json.loads(await administer(old, "status", "-o", "json"))["problems"]
     assert {problem["alert"] for problem in problems} - {"KvorumVolumeLow"} == {"KvorumVersionSkew"}
-    assert "it is held back by node 2" in await administer(old, "status")
+    assert ("it is held back by node 2" in await administer(old, "status")) is (PREVIOUS.cluster_version < NEWEST)
     assert "storage engine" in await asyncio.to_thread(output, [*PREVIOUS.program, "status", "-e", new.endpoint])

@@ -95,7 +95,8 @@ async def _leave_scan_incomplete(cluster: Cluster) -> None:
         node.environment = {}
     for node in others:
         node.start()
-    await cluster.ready()
+    await eventually(cluster.nodes[REBUILT].ready, "a ready node")  # the outvoted one serves nothing
+    await eventually(lambda: "scan" in cluster.nodes[ODD].page(), "the outvoted node has opened its data")
 
     def is_saved() -> bool:
         one, other = (_saved_scan(cluster, number) for number in (REBUILT, ODD))

@@ -154,6 +154,10 @@ def with_frameworks(release: Release, venv: str, script: Path, *arguments: str, 
     return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(script), *arguments], **environment))
 
 
+def write_records(release: Release, folder: Path) -> dict:
+    return json.loads(back_then(release, HERE / "records.py", f"file:{folder}/data?timeout=120"))
+
+
 def write_backends(release: Release, folder: Path) -> dict:
     found = with_frameworks(release, "frameworks", HERE / "backends.py", f"file:{folder}/data")
     return found | with_frameworks(release, "frameworks", HERE / "caches.py", f"file:{folder}/data")
@@ -207,6 +211,7 @@ def main(release: Release) -> None:
         expected["celery"] = write_celery(release, folder / "celery")
         expected["notes"] = write_three_nodes(release, folder / "notes", write_notes)
         expected["findings"] = write_relocated_findings(release, folder / "findings")
+        expected["records"] = write_records(release, folder / "records")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
