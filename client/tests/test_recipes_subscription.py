@@ -7,6 +7,7 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import subscription as module
+from kvorum_client.tuples import pack, unpack
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
 
@@ -88,29 +89,11 @@ def test_only_a_commit_that_no_transaction_can_hold_is_split(kvorum_db):
     assert handled == [["a"] * 3, *[["huge"] * 2] * 4, ["b"] * 3, ["c"] * 3]
 
 
-def test_conflicts_split_no_commit(kvorum_db):
-    """Only size and time do."""
-    db, conflicts = kvorum_db, [kvorum.ConflictError("others wrote")]
-    follow(db, None)
-    db.set_many({("item", line): line for line in range(4)})
-    run = kvorum.AsyncDatabase.run
-
-    def give_up_once(self, function, **options):
-        if conflicts:
-            raise conflicts.pop()
-        return run(self, function, **options)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(kvorum.AsyncDatabase, "run", give_up_once)
-        assert transactions_until(db, 3) == [[0, 1, 2, 3]]
-    assert not conflicts
-
-
-def test_no_part_of_a_commit_with_a_large_clear_is_handled(kvorum_db):
-    """The new beginning stands for that whole commit."""
+def test_a_large_clear_is_one_commit_of_deletes(kvorum_db):
+    """The keys that it leaves do not come again."""
     db = kvorum_db
     db.set_many({("item", 1, number): 0 for number in range(1001)})
-    db.set(("item", 1, 2000), "last")
+    db.set(("item", 3), "last")
     subscription = kvorum.Subscription(db, "log", "item")
     subscription.run(lambda _, change: change.value == "last" and subscription.stop())
 
@@ -120,16 +103,73 @@ def test_no_part_of_a_commit_with_a_large_clear_is_handled(kvorum_db):
         tr.set(("item", 2), "b")
 
     db.run(replace)
-    assert transactions_until(db, "b") == [["cleared"], ["a", "b"]]
+    assert transactions_until(db, "b") == [["a", *[None] * 1001, "b"]]
 
 
-def test_a_copy_that_is_half_made_or_of_other_keys_is_made_anew(kvorum_db):
-    """The handler is told to forget it first."""
+def test_a_half_made_copy_goes_on_and_one_of_other_keys_is_made_anew(kvorum_db):
+    """The keys that it has already bring their changes too."""
     db = kvorum_db
     db.set_many({("item", 1): "a", ("item", 2): "b", ("other", 1): "c"})
     assert follow(db, "a", batch=1) == ["cleared", "a"]
-    assert follow(db, "b") == ["cleared", "a", "b"]
+    db.set(("item", 1), "again")
+    assert follow(db, "again") == ["b", "again"]
     assert follow(db, "c", start="other") == ["cleared", "c"]
+
+
+def test_a_position_of_0_13_within_a_commit_goes_on(kvorum_db):
+    """It counts the handled changes. This release stores whole positions in the same form."""
+    db, key = kvorum_db, (kvorum_db.db.space / "log").pack("position")
+    follow(db, None)
+    db.set_many({("item", number): number for number in range(5)})
+
+    async def handle_three(tr):
+        *span, version, handled = unpack(await tr.get(key, family=module.FAMILY))
+        assert (span, handled) == ([*db.db.space.range("item")], 0)
+        tr.set(key, pack((*span, version, 3)), family=module.FAMILY)
+
+    db._run(db.db.client.run(handle_three))
+    assert follow(db, 4) == [3, 4]
+
+
+@pytest.mark.parametrize(
+    ("start", "write"),
+    [
+        ((), lambda tr: tr.increment("writes")),
+        ("item", lambda tr: tr.set("item", 1)),
+        ("item", lambda tr: tr.delete(("item", 1))),
+        ("item", lambda tr: (tr / "item").expire(1, 60)),
+        ("item", lambda tr: tr.set_versionstamped_key(("item", "log"), 1)),
+        ("item", lambda tr: tr.clear(begin="a", end="z")),
+    ],
+)
+def test_a_handler_that_writes_the_followed_keys_ends_the_run(kvorum_db, start, write):
+    """It would handle its own writes for ever. Nothing is committed."""
+    db = kvorum_db
+    db.set(("item", 1), 1)
+    with pytest.raises(kvorum.InvalidRequestError, match="which the subscription follows"):
+        kvorum.Subscription(db, "log", start).run(lambda tr, _: write(tr))
+    assert [*db.items()] == [(("item", 1), 1)]
+
+
+def test_a_handler_may_write_beside_the_followed_keys(kvorum_db):
+    """What a function has undone does not count."""
+    db = kvorum_db
+    subscription = kvorum.Subscription(db, "log", "item")
+
+    @kvorum.transactional
+    def refused(tr):
+        tr.set(("item", 1), 1)
+        raise ZeroDivisionError
+
+    def handle(tr, change):
+        tr.clear(end="item")
+        tr.set("items", 1)
+        with pytest.raises(ZeroDivisionError):
+            refused(tr)
+        subscription.stop()
+
+    subscription.run(handle)
+    assert [*db.keys()] == ["items"]
 
 
 def test_a_copy_that_comes_without_its_position_is_made_anew(kvorum_db):
@@ -148,26 +188,6 @@ def test_a_beginning_without_keys_counts(kvorum_db):
     db.set(("item", 1), "a")
     db.set(("item", 1), "b")
     assert follow(db, "b") == ["a", "b"]
-
-
-def test_what_a_large_clear_leaves_comes_again(kvorum_db):
-    """So `cleared` has one meaning; what happened before it comes first."""
-    db = kvorum_db
-    follow(db, None)
-    db.set_many({("item", 0): "a", ("item", 2000): "b"})
-    db.set_many({("item", 1, number): 0 for number in range(1001)})
-    db.clear("item", begin=("item", 1), end=("item", 2))
-    db.set(("item", 3000), "c")
-    told = []
-
-    def handle(tr, change):
-        told.append("cleared" if change.cleared else change.value)
-        if change.value == "c":
-            subscription.stop()
-
-    subscription = kvorum.Subscription(db, "log", "item", batch=2000)
-    subscription.run(handle)
-    assert told == ["a", "b", *[0] * 1001, "cleared", "a", "b", "c"]
 
 
 def test_a_lock_that_the_handler_lacks_ends_the_run(kvorum_db):
@@ -215,8 +235,8 @@ async def test_a_replica_that_has_lost_its_turn_commits_nothing_more(kvorum_asyn
 
 async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeypatch):
     """Else it would be older than the history at the next start. Cancelling the run frees its place."""
-    monkeypatch.setattr(module, "IDLE_S", 0.01)
-    monkeypatch.setattr("kvorum_client._calls.watch.WAIT_S", 0.01)
+    monkeypatch.setattr(module, "IDLE_S", 0.1)
+    monkeypatch.setattr("kvorum_client.database.watches.commit_reader.PAUSE_S_MAX", 0.01)
     db, positions = kvorum_async_db, set()
 
     async def handle(tr, change):

@@ -60,6 +60,9 @@ class Calls(Protocol):
     def accept(self, answer: Any) -> list[Any]:
         """Move the position behind a good reply, and give its new events."""
 
+    def needs_listing(self, answer: Any) -> bool:
+        """Whether a node's good reply needs further calls, which `next_reply` makes."""
+
     def retention_s(self) -> float:
         """How long the node keeps its history; 0 if that is unknown."""
 
@@ -109,6 +112,8 @@ class ReadAhead:
         self.backlog = Backlog(calls.position)
         self.keeps_place = True
         """False if only a read sends a call."""
+        self.room = 1
+        """It holds so many times `HELD_EVENTS` and `HELD_BYTES`."""
         self._held: list[Any] = []
         """The events that follow the backlog. Unlike the backlog, they are not handed out after `close`."""
         self._held_bytes = 0
@@ -246,7 +251,7 @@ class ReadAhead:
 
     def _go_on(self) -> None:
         """Ask without a read, unless the client has hung up: it is closed, or its loop ends."""
-        has_room = len(self._held) < HELD_EVENTS and self._held_bytes < HELD_BYTES
+        has_room = len(self._held) < self.room * HELD_EVENTS and self._held_bytes < self.room * HELD_BYTES
         if self.keeps_place and has_room and not self._placement.is_aborted:
             self._ask()
 
@@ -277,10 +282,11 @@ class ReadAhead:
         self._wake_readers()
         if pending.cancelled():
             return
-        problem = pending.exception()
-        if problem is None and pending.result().success:
-            self._take_reply(pending.result())
-        elif pending is self._calls.reply:  # one call has failed, so a task takes over
+        problem, is_call = pending.exception(), pending is self._calls.reply
+        answer: Any = None if problem is not None else pending.result()
+        if problem is None and answer.success and not (is_call and self._calls.needs_listing(answer)):
+            self._take_reply(answer)
+        elif is_call:  # one call has failed or is not enough, so a task takes over
             self._go_on()
         else:
             self._fail(problem)
@@ -307,7 +313,7 @@ class ReadAhead:
 
     def _hold(self, events: list[Any]) -> None:
         self._held += events
-        for event in events[:HELD_EVENTS]:  # more leave no room, whatever their size
+        for event in events[: self.room * HELD_EVENTS]:  # more leave no room, whatever their size
             self._held_bytes += len(event.key) + len(event.value or b"")
         if not self._held:  # Safety: the version that the program sees never passes an event that it has not got.
             self.backlog.version = self._calls.position

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from contextlib import ExitStack, suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base import times
@@ -37,7 +38,7 @@ from kvorum_idl.clock import steady
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Awaitable, Callable, Iterable, Sequence
     from types import TracebackType
 
     from kvorum_client._calls.calls import Caller
@@ -52,6 +53,8 @@ SLACK_S: Final = times.EXCUSE_S
 
 EVENTS_MAX: Final = 10_000
 """Events asked for at once; the server's size limit may cut earlier."""
+
+_type: Final = attrgetter("type")
 
 
 def watch_request(
@@ -193,6 +196,11 @@ def new_after(problem: Exception) -> int | None:
 class WatchCalls:
     """The calls of one watch. Tasks and callbacks refer to this and never to the `Watch`, which a program may drop."""
 
+    list_clears: Callable[[Any, int, bytes], Awaitable[Any]] | None = None
+    """Puts deletes in place of a reply's clears. It gets the reply, `position` and `partly`, and may cut a commit."""
+    partly = b""
+    """The key at which the commit after `position` goes on; empty if it has not begun."""
+
     def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
         self._caller = caller
         self._ranges = ranges
@@ -282,10 +290,15 @@ class WatchCalls:
         events = [event for event in answer.events if event.version > self.position]
         self.position = max(answer.resume_version, self.position or 0)
         self.history = answer.history or self.history
+        self.partly = getattr(answer, "partly", b"")
         self._caller.news += bool(events)
         if events:
             self._note_change()
         return events
+
+    def needs_listing(self, answer: Any) -> bool:
+        """Whether a node's good reply must pass `list_clears`, which `next_reply` sees to."""
+        return self.list_clears is not None and (bool(self.partly) or "clear" in map(_type, answer.events))
 
     def _note_change(self) -> None:
         """Tell the client which node has shown a change."""
@@ -358,9 +371,11 @@ class WatchCalls:
             raise ReadTimeoutError(text, endpoint=self.endpoint)
         self.reply = None
         answer = reply.result()
-        if answer.success:
-            return answer
-        raise self._refusal(answer.error_code or "INTERNAL", answer.error, answer.history)
+        if not answer.success:
+            raise self._refusal(answer.error_code or "INTERNAL", answer.error, answer.history)
+        if self.list_clears is not None and self.needs_listing(answer):
+            return await self.list_clears(answer, self.position or 0, self.partly)
+        return answer
 
     async def _connect(self, avoid: set[str]) -> None:
         placement = self._caller.nodes.placements[self._at_leader]

@@ -6,7 +6,7 @@ import contextlib
 from typing import Any
 
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
-from kvorum_client._transactions.overlay import DEFAULT_FAMILY, UNDECIDED, Overlay
+from kvorum_client._transactions.overlay import DEFAULT_FAMILY, UNDECIDED, Overlay, family_name
 
 
 class WriteLog:
@@ -38,6 +38,14 @@ class WriteLog:
         if self._applied > length:
             self._overlay = None
         del self.operations[length:]
+
+    def first_within(self, begin: bytes, end: bytes) -> bytes | None:
+        """The key of the first write that reaches into a range of the default family."""
+        for step in self.operations:
+            reaches_begin = (not step.value or step.value > begin) if step.type == "CLEAR_RANGE" else step.key >= begin
+            if reaches_begin and step.key < end and family_name(step.column_family) == DEFAULT_FAMILY:
+                return bytes(step.key)
+        return None
 
 
 def _apply(overlay: Overlay, operations: list[Any]) -> None:

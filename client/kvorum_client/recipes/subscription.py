@@ -1,5 +1,5 @@
 """
-A watch whose position is stored by the transactions that handle its changes.
+A feed of commits whose position is stored by the transactions that handle its changes.
 
 A lock picks the program that runs it, and each transaction confirms that lock. After any doubt the program gives the
 lock up, so that no commit of its own can still land, and reads the position anew.
@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import inspect
-import logging
+import math
+from collections import deque
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.outage import PAUSE_S_MAX as RETRY_S
@@ -19,8 +21,6 @@ from kvorum_client.database import (
     AsyncLock,
     Change,
     ConflictError,
-    FutureVersionError,
-    HistoryGoneError,
     InvalidRequestError,
     KvorumError,
     LeaseLostError,
@@ -28,7 +28,9 @@ from kvorum_client.database import (
     TransactionTooOldError,
     UnavailableError,
 )
-from kvorum_client.database.watches.changes import position_of
+from kvorum_client.database.watches.changes import change_of, watched_range
+from kvorum_client.database.watches.commit_position import Position, position_text, read_position
+from kvorum_client.database.watches.commit_reader import CommitReader
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.recipes.stop import Stop, watch_task
 from kvorum_client.toolkit import LEASE_TTL, SUBSCRIPTION, Bridge, monotonic, new_lock, on_loop, ttl_of
@@ -38,12 +40,11 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum_client import Transaction as ClientTransaction
-    from kvorum_client.database import AsyncChanges, AsyncDatabase, AsyncTransaction, Database, Transaction
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Transaction
+    from kvorum_client.database.watches.commit_reader import Step
     from kvorum_client.toolkit import Key, Seconds
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
-    _Position = tuple[int | None, int, str]
-    """A version, a number of changes after it, and a point of its history. None: the subscription begins again."""
 
 FAMILY: Final = "kvorum.subscriptions"
 """Column family of the positions, so that no subscription hears of them."""
@@ -54,7 +55,12 @@ IDLE_S: Final = 60.0
 GROWTH: Final = 1.05
 """Of a batch that had to be halved, with each commit."""
 
-_log: Final = logging.getLogger("kvorum")
+TRIES: Final = 8
+"""Of a transaction that may as well be smaller. One that holds a single commit tries until its timeout."""
+
+
+class _KeepsFailingError(Exception):
+    """A transaction has used its tries."""
 
 
 class AsyncSubscription:
@@ -71,11 +77,12 @@ class AsyncSubscription:
     The position is stored, so the subscription resumes after a restart. Of all processes that run the subscription, one
     is active and the others stand by.
 
-    The changes of one commit are handled in one transaction, unless that exceeds a transaction's size or time.
+    The changes of one commit are handled in one transaction, unless that exceeds a transaction's size or time,
+    or conflicts until its timeout. The handler must not write the keys that the subscription follows.
 
     The first change has ``cleared`` set and the key ``start``: the handler should drop all that it has derived. One
     change for each existing key follows. The subscription starts over in this way if its position is older than the
-    retained history, if it is given other keys, or if a range of keys is cleared.
+    retained history, or if it is given other keys.
 
     Args:
         db: The database whose keys to watch.
@@ -104,13 +111,16 @@ class AsyncSubscription:
         self._key = (db.space / name).pack("position")
         self._history_key = (db.space / name).pack("history")
         """A commit under way can carry a position past a revert. Earlier releases allow no more fields in `_key`."""
-        self._start, self._prefix = start, prefix
+        self._start = start
         self._range = db.space.range(start, prefix=prefix)
+        self._watched = watched_range(db.space, start, prefix)
         self._batch = batch
         self._fitting: float = batch
         """How many changes a transaction is thought to hold."""
         self._splits = False
         """Whether the present commit has proved too much for one transaction."""
+        self._hopeless: float = math.inf
+        """A commit of so many changes has conflicted until its timeout, and none as large has succeeded since."""
         self._handled_s = 0.0
         """How long the handler took for a transaction that has not committed."""
         self._ttl = ttl_of(ttl, LEASE_TTL)
@@ -145,99 +155,81 @@ class AsyncSubscription:
         """Make `run` return after its current transaction; later runs return at once. Any thread may call this."""
         self._stop.set()
 
-    async def _stored_position(self, tr: ClientTransaction) -> _Position:
+    async def _stored_position(self, tr: ClientTransaction) -> tuple[Position | None, int]:
+        """The position, and how many changes after it an earlier release has handled."""
         stored, history = await tr.get_many([self._key, self._history_key], family=FAMILY)
-        position: Any = (None, None, None, 0) if stored is None else unpack(stored)
-        version, handled = position[2:] if position[:2] == self._range else (None, 0)
-        return version, handled, (history or b"").decode()
+        fields: Any = unpack(stored or b"")
+        if fields[:2] == self._range and fields[2] is not None:
+            return Position(fields[2], (history or b"").decode()), fields[3]
+        return (read_position(fields[3], *self._watched) if fields[:3] == (None, *self._watched) else None), 0
+
+    def _store(self, tr: ClientTransaction, position: Position) -> None:
+        """Within a load or a commit, the position has a form at which earlier releases start over."""
+        if position.is_whole:
+            fields = pack((*self._range, position.version, 0))
+        else:
+            fields = pack((None, *self._watched, position_text(position, *self._watched)))
+        tr.set(self._key, fields, family=FAMILY)
+        tr.set(self._history_key, position.point.encode(), family=FAMILY)
 
     async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
-        version, handled, history = await self._db.client.run(self._stored_position)
-        self._splits = False
-        while not self._stop.is_set:
-            changes = await on_loop(self._watch(version, history))
+        after, handled = await self._db.client.run(self._stored_position)
+        reader = CommitReader(self._db.client, *self._watched, after, f"subscription {self._name!r}")
+        self._splits = bool(handled or (after and after.partly))
+        try:
+            while True:
+                is_loaded = reader.position is not None and not reader.position.unloaded and not handled
+                await on_loop(self._stop.wait(IDLE_S if is_loaded else None, functools.partial(_read_changes, reader)))
+                if self._stop.is_set:
+                    return
+                if reader.steps and reader.steps[0].starts_over:
+                    await self._begin(lock, handler, reader.steps)
+                elif reader.steps:
+                    del reader.steps[0].events[:handled]
+                    await self._hand_out(lock, handler, reader.steps)
+                elif reader.position is not None:
+                    await self._handle(lock, handler, [], reader.position)
+                handled = 0
+        finally:
+            await on_loop(_hang_up(reader))
+
+    async def _begin(self, lock: AsyncLock, handler: _Handler, steps: deque[Step]) -> None:
+        """Also the first time: what the handler keeps may have come by an import, without the position."""
+        page = steps[0] = steps[0]._replace(starts_over=False)
+        position = page.split(0)[0].position if page.events else page.position
+        await self._handle(lock, handler, [Change(self._start, None, cleared=True)], position)
+
+    async def _hand_out(self, lock: AsyncLock, handler: _Handler, steps: deque[Step]) -> None:
+        """Handle one batch, in as few transactions as can hold it."""
+        batch = deque(_take(steps, self._batch, splits=self._splits))
+        while batch:
+            taken = _take(batch, self._fitting, splits=self._splits)
+            changes = [change_of(event, self._db.space, self._db.codec) for step in taken for event in step.events]
+            is_one_commit = not self._splits and not taken[0].is_page and len(changes) == len(taken[0].events)
+            is_patient = len(changes) <= 1 or (is_one_commit and len(changes) < self._hopeless)
             try:
-                if version is None:
-                    # Also the first time: what the handler keeps may have come by an import, without the position.
-                    await on_loop(changes.__aenter__())
-                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], position_of(changes))
-                for _ in range(handled):
-                    await on_loop(self._stop.wait(None, changes.__anext__))
-                await self._hand_out(lock, handler, changes)
-            except (HistoryGoneError, FutureVersionError) as problem:
-                _log.warning("subscription %r begins again with the present values: %s", self._name, problem)
-            finally:
-                await on_loop(_close(changes))
-            version, handled = None, 0
-
-    async def _watch(self, version: int | None, history: str) -> AsyncChanges:
-        if version is not None:
-            self._db.client.caller.points.remember(version, history)
-        return self._db.watch(self._start, prefix=self._prefix, initial=version is None, from_version=version)
-
-    async def _hand_out(self, lock: AsyncLock, handler: _Handler, changes: AsyncChanges) -> None:
-        """Until `stop`, or a clear of many keys: no handler could find out which of them were left at that version."""
-        while True:
-            batch, positions = await on_loop(self._take(changes))
-            if self._stop.is_set:
-                return
-            cleared = bool(batch) and batch[-1].cleared
-            if cleared:  # the new beginning stands for the whole commit of the clear
-                whole = max(_ends_of_commits(positions[:-1]), default=0)
-                batch, positions = batch[:whole], positions[:whole]
-            last = (None, 0, "") if cleared else position_of(changes)
-            while (count := await self._handle_some(lock, handler, batch, positions, last)) < len(batch):
-                batch, positions = batch[count:], positions[count:]
-            if cleared:
-                return
-
-    async def _take(self, changes: AsyncChanges) -> tuple[list[Change], list[_Position]]:
-        """Wait for a commit, and add those that need no wait, up to a clear; none after `IDLE_S`."""
-        batch: list[Change] = []
-        positions: list[_Position] = []
-
-        async def add() -> None:
-            batch.append(await anext(changes))
-            positions.append(position_of(changes))
-
-        async def fill() -> None:
-            await add()
-            async with asyncio.timeout(0):
-                # The rest of a commit needs no wait, because commits arrive whole.
-                while (len(batch) < self._batch or changes.beyond) and not batch[-1].cleared:
-                    await add()
-
-        await self._stop.wait(IDLE_S, fill)
-        return batch, positions
-
-    async def _handle_some(
-        self, lock: AsyncLock, handler: _Handler, batch: list[Change], positions: list[_Position], last: _Position
-    ) -> int:
-        """Handle as many of the first commits as a transaction can hold, by size and time; returns how many changes."""
-        ends = _ends_of_commits(positions) or [0]
-        while True:
-            count = self._count_that_fits(ends)
-            try:
-                await self._handle(lock, handler, batch[:count], positions[count - 1] if count < len(batch) else last)
-            except (TooLargeError, TransactionTooOldError, ConflictError) as problem:
-                if count <= 1 or (count == ends[0] and isinstance(problem, ConflictError)):
+                await self._handle(lock, handler, changes, taken[-1].position, math.inf if is_patient else TRIES)
+            except (TooLargeError, TransactionTooOldError, ConflictError, _KeepsFailingError) as problem:
+                if len(changes) <= 1:
                     raise
-                self._fitting, self._splits = count // 2, count <= ends[0]
+                if isinstance(problem, ConflictError) and is_one_commit:
+                    self._hopeless = len(changes)
+                self._fitting, self._splits = len(changes) // 2, self._splits or is_one_commit
+                batch.extendleft(reversed(taken))
             else:
-                self._splits = count < ends[0]
-                self._fitting = min(self._fitting * GROWTH, self._batch)
-                return count
+                if len(changes) >= self._hopeless:
+                    self._hopeless = math.inf
+                self._fitting, self._splits = min(self._fitting * GROWTH, self._batch), bool(taken[-1].position.partly)
 
-    def _count_that_fits(self, ends: list[int]) -> int:
-        """Whole commits, and at least one, unless that one has proved too much."""
-        least = min(ends[0], int(self._fitting)) if self._splits else ends[0]
-        return max((end for end in ends if end <= self._fitting), default=least)
-
-    async def _handle(self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: _Position) -> None:
+    async def _handle(
+        self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: Position, tries: float = math.inf
+    ) -> None:
         """Commit the handler's writes together with the position after them."""
-        version, beyond, history = position
 
         async def handled(tr: AsyncTransaction) -> None:
+            nonlocal tries
+            if (tries := tries - 1) < 0:
+                raise _KeepsFailingError
             try:
                 await lock.confirm(tr)
             except LeaseLostError as problem:  # unlike that of a handler's own lock, this must not end the run
@@ -246,16 +238,44 @@ class AsyncSubscription:
             for change in batch:
                 await _call(handler, tr, change)
             self._handled_s = monotonic() - began
-            tr.client.set(self._key, pack((*self._range, version, beyond)), family=FAMILY)
-            tr.client.set(self._history_key, history.encode(), family=FAMILY)
+            self._must_not_feed_itself(tr.client)
+            self._store(tr.client, position)
 
         await self._db.run(handled)
         self._handled_s = 0
 
+    def _must_not_feed_itself(self, tr: ClientTransaction) -> None:
+        key: Any = tr.scopes.log.first_within(*self._watched)
+        if key is not None:
+            with contextlib.suppress(ValueError):  # the bound of a clear
+                key = self._db.space.unpack(key)
+            msg = (
+                f"the handler of subscription {self._name!r} writes {key!r}, which the subscription follows, so it "
+                "would handle its own writes without end: narrow start or prefix, or write elsewhere"
+            )
+            raise InvalidRequestError(msg)
 
-def _ends_of_commits(positions: list[_Position]) -> list[int]:
-    """After how many changes a commit ends. Each of the present values counts as one commit."""
-    return [count for count, (_, beyond, _) in enumerate(positions, 1) if not beyond]
+
+async def _read_changes(reader: CommitReader) -> None:
+    """Wait until the first step has something for the handler."""
+    steps = reader.steps
+    while not steps or not (steps[0].events or steps[0].starts_over):
+        if steps:
+            steps.popleft()
+        else:
+            await reader.read()
+
+
+def _take(steps: deque[Step], most: float, *, splits: bool) -> list[Step]:
+    """Remove steps with up to so many changes. A larger commit comes alone, and whole unless it ``splits``."""
+    if (splits or steps[0].is_page) and len(steps[0].events) > most:
+        steps.extendleft(reversed(steps.popleft().split(int(most))))
+    taken = [steps.popleft()]
+    count = len(taken[0].events)
+    while steps and not steps[0].starts_over and count + len(steps[0].events) <= most:
+        count += len(steps[0].events)
+        taken.append(steps.popleft())
+    return taken
 
 
 async def _call(handler: _Handler, tr: AsyncTransaction, change: Change) -> None:
@@ -273,8 +293,8 @@ async def _call(handler: _Handler, tr: AsyncTransaction, change: Change) -> None
         raise RuntimeError(msg) from problem
 
 
-async def _close(changes: AsyncChanges) -> None:
-    changes.close()
+async def _hang_up(reader: CommitReader) -> None:
+    reader.hang_up()
 
 
 async def _let_go(lock: AsyncLock) -> None:

@@ -10,8 +10,9 @@ from kvorum_client._calls.read_ahead import NO_CHANGE, Backlog
 from kvorum_client._connections.connection import look_at
 from kvorum_client.database.values.codecs import decode_value
 from kvorum_client.database.values.given import timeout_of
+from kvorum_client.database.watches.cleared_keys import watch_keys
 from kvorum_client.errors import HistoryGoneError, TransactionTooOldError
-from kvorum_client.results import WatchEvent, WatchRange
+from kvorum_client.results import WatchEvent
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -37,7 +38,11 @@ class Change(NamedTuple):
     expired: bool = False
     """True if the key was deleted because its TTL or its lease ended."""
     cleared: bool = False
-    """True if a range was deleted: some or all of the keys that begin with ``key``. Read those keys again."""
+    """
+    True if the keys that begin with ``key`` must be forgotten or read again.
+
+    A subscription begins with such a change. A watch gives one only for a large clear on a node of 0.13.0.
+    """
 
 
 def watched_range(space: Subspace, start: Key, prefix: Key) -> tuple[bytes, bytes]:
@@ -97,7 +102,7 @@ class _WatchedPresent(_Present):
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes) -> None:
         super().__init__(client, begin, end)
         self._client = client
-        self._range = WatchRange(begin, end)
+        self._range = begin, end
         self._version = 0
         self._closed = False
         self.watch: Watch | None = None
@@ -127,7 +132,7 @@ class _WatchedPresent(_Present):
         self._version = await self._transaction.get_read_version()
         batch = await self.read_page()
         if not self._closed:
-            self.watch = self._client.watch(ranges=[self._range], from_version=self._version)
+            self.watch = watch_keys(self._client, *self._range, self._version)
             self.watch.calls.history = self.history
             await self.watch.__aenter__()
         return batch
@@ -167,15 +172,9 @@ class AsyncChanges:
             self._source = _WatchedPresent(client, begin, end)
             self._backlog = Backlog(None)
         else:
-            self._source = client.watch(ranges=[WatchRange(begin, end)], from_version=from_version)
+            self._source = watch_keys(client, begin, end, from_version)
             self._backlog = self._source.ahead.backlog
         self._closed = False
-
-    @property
-    def _history(self) -> str:
-        """A point of the history that the changes belong to; empty if no node has named one."""
-        source = self._source
-        return source.history if isinstance(source, _Present) else source.calls.history
 
     @property
     def version(self) -> int | None:
@@ -300,8 +299,3 @@ class AsyncChanges:
             pass_on(error)
             return self._start
         return key if (event.key, event.value or None) == self._space.range(key) else self._start
-
-
-def position_of(changes: AsyncChanges) -> tuple[int | None, int, str]:
-    """A watch's ``version`` and ``beyond``, and a point of their history. The point is empty if no node named one."""
-    return changes._backlog.position[0], changes.beyond, changes._history  # noqa: SLF001 - not for programs

@@ -30,7 +30,7 @@ class Commit(NamedTuple):
     starts_over: bool
     """True if the copy must be emptied before the changes are applied."""
     loading: bool
-    """True if the copy still lacks keys after this step. Otherwise it then equals the store at one version."""
+    """True within a load or a huge clear. Otherwise the copy equals the store at one version after this step."""
 
 
 class AsyncCommits:
@@ -43,7 +43,9 @@ class AsyncCommits:
         self._db = db
         self._range = watched_range(db.space, start, prefix)
         position = None if after is None else read_position(after, *self._range)
-        self._reader = CommitReader(db.client, *self._range, position)
+        if position is not None and not position.point:  # no node can vouch for it
+            position = None
+        self._reader = CommitReader(db.client, *self._range, position, "a feed of commits")
         self._closed = False
 
     async def __aenter__(self) -> Self:
@@ -106,8 +108,14 @@ class AsyncCommits:
 
     def _take(self) -> Commit:
         """Safety: a step stays until it is decoded, because the copy would be wrong without it."""
-        events, position, starts_over = self._reader.steps[0]
-        changes = [change_of(event, self._db.space, self._db.codec) for event in events]
-        commit = Commit(changes, position_text(position, *self._range), starts_over, bool(position.unloaded))
-        self._reader.steps.popleft()
+        waiting = self._reader.steps
+        steps = [waiting[0]]
+        # A page comes together with its changes, so that its position is a young one.
+        while steps[-1].position.unloaded and len(steps) < len(waiting) and not waiting[len(steps)].starts_over:
+            steps.append(waiting[len(steps)])
+        changes = [change_of(event, self._db.space, self._db.codec) for step in steps for event in step.events]
+        position = steps[-1].position
+        commit = Commit(changes, position_text(position, *self._range), steps[0].starts_over, not position.is_whole)
+        for _ in steps:
+            waiting.popleft()
         return commit

@@ -11,6 +11,7 @@ import pytest
 
 import kvorum
 from kvorum.consensus.base.settings import ConsensusSettings, RetentionSettings
+from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client.database.watches import commit_reader
 from kvorum_client.database.watches.commit_position import Position, position_text, read_position
 from tests.unit.database.simulation import simulated
@@ -108,6 +109,41 @@ async def test_load_under_writes_outlasts_the_history(site, resumes):
     assert copy.starts == 1
 
 
+@briefly_retained
+@pytest.mark.parametrize("changes", [0, 150])
+@simulated
+async def test_each_page_may_outlast_the_history(site, changes):
+    """The last one too, and while more keys change than a plain watch would hold."""
+    db, copy = site.connect("writer"), Copy()
+    await fill(db, 12)
+    feed = copy.feed(site.connect("program"))
+    for page in range(3):
+        assert (await copy.step(feed)).loading == (page < 2)
+        for second in range(3 * RETENTION_S):
+            await db.set_many({"other": 1} | {("k", 0, number): second for number in range(changes)})
+            await db.clear(("k", 0))
+            await asyncio.sleep(1)
+    await copy.catch_up(db, feed)
+    assert copy.starts == 1
+
+
+@briefly_retained
+@simulated
+async def test_pages_shrink_for_a_program_that_stops_the_watch(site):
+    """So does one that blocks its event loop while it works."""
+    db, copy = site.connect("program"), Copy()
+    await fill(db, 8)
+    feed = copy.feed(db)
+    while (commit := await copy.step(feed)).loading:
+        assert copy.starts < 5
+        feed._reader.hang_up()
+        for _ in range(len(commit.changes) * 7):
+            await db.set("other", 1)
+            await asyncio.sleep(RETENTION_S / 10)
+    assert len(copy.pairs) == 8
+    assert copy.starts > 1
+
+
 @simulated
 async def test_load_ends_if_each_feed_takes_one_step(site):
     """So does a program that handles one commit in each run."""
@@ -148,10 +184,10 @@ async def test_expired_keys_are_deleted(site):
     assert changes[-1].expired
 
 
-@pytest.mark.parametrize(("cleared", "starts"), [({"end": ("k", 9)}, 1), ({"begin": ("k", 9)}, 2), ({}, 2)])
+@pytest.mark.parametrize("cleared", [{"end": ("k", 9)}, {"begin": ("k", 9)}, {}])
 @pytest.mark.parametrize("loading", [False, True])
 @simulated
-async def test_clear_comes_as_deletes_or_starts_over(site, monkeypatch, loading, cleared, starts):
+async def test_clear_comes_as_deletes(site, monkeypatch, loading, cleared):
     """A clear of few keys, of many, and of all; its commit writes into the cleared range too."""
     monkeypatch.setattr(commit_reader, "PAGE_PAIRS", 400)
     db, copy = site.connect("program"), Copy()
@@ -166,7 +202,7 @@ async def test_clear_comes_as_deletes_or_starts_over(site, monkeypatch, loading,
 
     await db.run(replace)
     await copy.catch_up(db, feed)
-    assert copy.starts == starts
+    assert copy.starts == 1
 
 
 @pytest.mark.parametrize("since", [0, 30], ids=["behind", "ahead"])
@@ -266,3 +302,11 @@ def test_stored_position_stays_readable():
     position = Position(17, "0123456789abcdef" * 3, b"ab")
     assert read_position(text, b"a", b"b") == position
     assert position_text(position, b"a", b"b") == text
+
+
+def test_length_of_a_position_is_checked_first():
+    """The longest keys fit. A longer text is refused at no cost, even with a right check."""
+    longest = Position(17, "0" * 48, b"k" * KEY_BYTES_CEILING, b"j" * KEY_BYTES_CEILING + b"\0")
+    assert read_position(position_text(longest, b"a", b"z"), b"a", b"z") == longest
+    with pytest.raises(ValueError, match=r"no commit\.position"):
+        read_position(position_text(Position(17, "", b"k" * 1_000_000), b"a", b"z"), b"a", b"z")
