@@ -27,7 +27,7 @@ class Pending:
 
     def then(self, kind: str, operand: bytes) -> Pending:
         """The newest of a key with one more operation; a read that is under way keeps what it has."""
-        self._operations.append((kind, operand))
+        self._operations[self._count :] = [(kind, operand)]  # in place of those that were undone
         return Pending(self._operations)
 
     def over(self, found: bytes | None) -> bytes | None:

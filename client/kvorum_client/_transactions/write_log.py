@@ -7,6 +7,7 @@ from typing import Any
 
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._transactions.overlay import DEFAULT_FAMILY, UNDECIDED, Overlay, family_name
+from kvorum_client._transactions.undoable import UndoableOverlay
 
 
 class WriteLog:
@@ -28,15 +29,25 @@ class WriteLog:
         if overlay is None:
             overlay, self._applied = Overlay(), 0
         if new := self.operations[self._applied :]:
-            _apply(overlay, new)
+            if type(overlay) is UndoableOverlay:
+                for step in new:
+                    overlay.undos.append([])
+                    _apply(overlay, [step])
+            else:
+                _apply(overlay, new)
             self._applied += len(new)
         self._overlay = overlay
         return overlay
 
     def cut(self, length: int) -> None:
-        """Undo all but the first operations."""
+        """Undo all but the first operations. Only a transaction that has undone something pays for undos."""
         if self._applied > length:
-            self._overlay = None
+            overlay, self._overlay = self._overlay, None
+            if type(overlay) is UndoableOverlay:
+                overlay.cut(length)
+                self._applied, self._overlay = length, overlay
+            else:
+                self._applied, self._overlay = 0, UndoableOverlay()
         del self.operations[length:]
 
     def first_within(self, begin: bytes, end: bytes) -> bytes | None:
