@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any, Final
 
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
+from kvorum.cli.table_keys import must_leave_tables_whole
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
 from kvorum.core.exit_codes import ExitCode
@@ -146,6 +147,7 @@ class Keys:
             usage_error("BEGIN must come before END, or nothing lies between them")
         end = None if end == BEHIND_ALL_KEYS else end
         async with self.open() as client:
+            await must_leave_tables_whole(client, (begin, end or BEHIND_ALL_KEYS), self.family)
             async with client.transaction() as transaction:
                 transaction.clear_range(begin, end, family=self.family)
             if prefix is not None and end is not None:

@@ -11,10 +11,12 @@ from typing import Annotated, Any, Final
 
 import typer
 
+from kvorum.admin.table_guard import alone
 from kvorum.cli._times import as_time
 from kvorum.cli.byte_keys import STDIN, Keys
 from kvorum.cli.declare import Shared, command, option
 from kvorum.cli.output import note, print_json, run_async, usage_error, write_bytes
+from kvorum.cli.table_keys import delete_key, must_leave_tables_whole
 from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, url_option
 from kvorum.cli.text import Encoding
 from kvorum.core.exit_codes import ExitCode
@@ -130,6 +132,8 @@ def set_key(
     Write a key. Exit code 0 means that the write is on the disks of a majority of the voters.
 
     With --if-absent or --if-value, the check and the write are atomic. The exit code is 7 if the check fails.
+
+    The keys of a table are refused.
     """
     if if_absent and if_value is not None:
         usage_error("give --if-absent or --if-value, not both")
@@ -142,6 +146,7 @@ def set_key(
 
     async def write() -> int:
         async with keys.open() as client:
+            await must_leave_tables_whole(client, alone(keys.pack(wanted)), keys.family)
             if not if_absent and if_value is None:
                 await client.set(keys.pack(wanted), keys.encode(given), family=keys.family, lease=lease_id, ttl_s=ttl)
             elif not await keys.swap(client, wanted, expected, given, lease=lease_id, ttl_s=ttl):
@@ -172,6 +177,8 @@ async def delete(
     Delete a key or a range of keys.
 
     A range of any size is deleted atomically. A missing key is not an error.
+
+    A record of a table is deleted with its index entries. Any other part of a table is refused.
     """
     prefix = _one_prefix(prefix, text_prefix)
     if [key, prefix, span].count(None) != 2:
@@ -181,7 +188,7 @@ async def delete(
         return
     wanted = keys.read(key)
     async with keys.open() as client:
-        await client.delete(keys.pack(wanted), family=keys.family)
+        await delete_key(client, keys.pack(wanted), keys.family)
         keys.acknowledge(wanted)
 
 

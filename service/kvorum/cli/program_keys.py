@@ -15,6 +15,7 @@ from typing import Any
 from kvorum.cli.byte_keys import STDIN, Keys, read_stdin
 from kvorum.cli.notation import read_json, read_key, show_json, show_key, show_python, without_line_end
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
+from kvorum.cli.table_keys import must_leave_tables_whole
 from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
@@ -175,6 +176,7 @@ class ProgramKeys(Keys):
             return transaction
 
         async with self.open() as client:
+            await must_leave_tables_whole(client, bounds, None)
             transaction = await client.run(cleared)
             self.acknowledge(self.read(prefix))
             await self._say_if_empty(client, bounds, transaction)

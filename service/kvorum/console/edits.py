@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.admin.table_guard import Span, alone, table_cut_by
 from kvorum.console import history, keys, values
 from kvorum.console.question import invalid
 from kvorum.console.source import RefusedError
@@ -19,14 +20,14 @@ NAME_CHARACTERS_MAX: Final = 1000
 GONE: Final = "This key has expired or was deleted meanwhile. Nothing was written."
 
 
-async def _outside_tables(question: Question, key: bytes) -> None:
-    if await question.is_in_table(key):
+async def _outside_tables(question: Question, span: Span, version: int | None = None) -> None:
+    if await table_cut_by(question.client, span, question.family, version):
         invalid("This belongs to a table, whose indexes would not follow. Change it through the table, in a program.")
 
 
 async def _unchanged(question: Question, tr: Transaction) -> bytes | None:
     """The key's value, which must be the one that the page has shown."""
-    await _outside_tables(question, question.key())
+    await _outside_tables(question, alone(question.key()))
     present = await tr.get(question.key(), family=question.family)
     if values.tag_of(present) == question.get("tag", str):
         return present
@@ -63,8 +64,10 @@ async def save(question: Question) -> dict[str, Any]:
 
 
 async def put_back(question: Question) -> dict[str, Any]:
-    """Give a key the value that it had at a version."""
-    return await _replace(question, await history.stored_at(question))
+    """Give a key the value that it had at a version, unless a table owned it then."""
+    value = await history.stored_at(question)
+    await _outside_tables(question, alone(question.key()), question.get("last", int) or question.get("version", int))
+    return await _replace(question, value)
 
 
 async def delete(question: Question) -> dict[str, Any]:
@@ -80,7 +83,7 @@ async def delete(question: Question) -> dict[str, Any]:
 
 async def expire(question: Question) -> dict[str, Any]:
     """Set or remove a key's TTL. The page must have shown its end and its value, but a counter may have counted on."""
-    await _outside_tables(question, question.key())
+    await _outside_tables(question, alone(question.key()))
 
     async def write(tr: Transaction) -> None:
         found, end = await keys.with_end(question)
@@ -108,7 +111,7 @@ async def create(question: Question) -> dict[str, Any]:
         key = folder.prefix + (name.encode() if is_raw else Subspace().pack(read_key(name)))
     except Exception as problem:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         invalid(f"This is no key: {problem}")
-    await _outside_tables(question, key)
+    await _outside_tables(question, alone(key))
     value = values.stored(question.text("form"), question.text("text"), question.cbor)
     if not await question.client.set_if_absent(key, value, family=question.family, ttl_s=_ttl_s(question)):
         invalid("There is such a key already.")
@@ -120,7 +123,7 @@ async def clear(question: Question) -> dict[str, Any]:
     folder = question.folder()
     if folder == question.home:
         invalid("The console does not delete all keys at once.")
-    await _outside_tables(question, folder.prefix)
+    await _outside_tables(question, folder.span)
     async with question.client.transaction() as tr:
         tr.clear_range(*folder.span, family=question.family)
     return {}

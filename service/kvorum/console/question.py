@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
+from kvorum.admin.table_guard import table_cut_by
 from kvorum.console._sessions import HIDDEN, Discreet
 from kvorum.console.source import RefusedError
-from kvorum.console.tree import STEPS_MAX, Folder, within
-from kvorum_client.tables._stored import is_definition, possible_definitions
+from kvorum.console.tree import Folder, within
+from kvorum_client import PermissionDeniedError
 
 if TYPE_CHECKING:
     from kvorum.console.source import Session, Source, Span, Visitor
@@ -80,17 +81,13 @@ class Question:
 
     async def writable(self, span: Span) -> str:
         """How much of a range the user may write: all, some or none."""
-        if await self.is_in_table(span[0]):
-            return "none"
         parts = within(await self.source.writable(self.session, self.family), *span)
-        return "all" if parts == [span] else "some" if parts else "none"
-
-    async def is_in_table(self, key: bytes) -> bool:
-        """Whether a table owns a key, as far as the user may read."""
-        places = possible_definitions(key)[:STEPS_MAX]
-        readable = await self.source.readable(self.session, self.family) if places else []
-        found = await self.inspector.describe([each for each in places if within(readable, each, each + b"\0")])
-        return any(is_definition(each.value) for each in found)
+        try:
+            if not parts or await table_cut_by(self.client, span, self.family):
+                return "none"
+        except PermissionDeniedError:
+            return "none"
+        return "all" if parts == [span] else "some"
 
     async def version(self) -> int:
         """One that shows all acknowledged writes."""

@@ -81,6 +81,25 @@ def test_record_without_its_entries_is_refused(db, url, export, key, options):
     assert (refused.exit_code, "line 1" in refused.stderr, orders.get(db / "shop", 1)) == (1, True, Order(1, "bo"))
 
 
+def test_changes_of_records_without_their_entries_are_refused(db, url, export, tmp_path):
+    """Only the changes of a whole table may go into one."""
+    first, rest, records = tmp_path / "first", tmp_path / "rest", ("--url", url, "--subspace", "shop/order/record")
+    assert run("export", first, *records).exit_code == 0
+    orders.put(db / "shop", Order(1, "cy"))
+    assert run("export", rest, *records, "--changes-since", first).exit_code == 0
+    orders.put(db / "shop", Order(1, "di"))
+
+    assert (run("import", rest, *records).exit_code, orders.get(db / "shop", 1)) == (1, Order(1, "di"))
+
+
+@pytest.mark.parametrize("options", [[], ["--replace"]])
+def test_two_exports_of_a_table_in_one_file_are_refused(db, url, export, options):
+    """The entry of the first customer would stay."""
+    export.write_text(export.read_text() + run("export", "--url", url, "--subspace", "shop").stdout)
+    refused = run("import", export, "--url", url, "--subspace", "copy", *options)
+    assert (refused.exit_code, "the same table" in refused.stderr, db.count("copy")) == (1, True, 0)
+
+
 def test_table_moves_through_a_pipe_and_takes_the_later_changes(db, url, tmp_path):
     """The table that the first commit defines does not stop the later ones."""
     shop, first, rest = db / "shop", tmp_path / "first", tmp_path / "rest"

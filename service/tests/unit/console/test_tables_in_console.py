@@ -8,6 +8,7 @@ import pytest
 
 import kvorum
 from tests.process.console_page import NEW, folder, key
+from tests.unit.console.conftest import console
 
 
 @dataclass
@@ -44,6 +45,27 @@ async def test_no_key_of_a_table_is_changed(page, db, orders) -> None:
 
     await page.ask("clear", folder=folder("shop", "order"))
     assert [each async for each in db.items()] == []
+
+
+async def test_url_that_ends_inside_the_table_changes_nothing(url, db, orders) -> None:
+    """The definition lies outside the console's subspace."""
+    async with console(url, "shop", "order", "record") as page:
+        shown = await page.ask("key", key=(record := key("shop", "order", "record", 1)))
+        assert shown["writable"] == (await page.ask("keys"))["writable"] == "none"
+        assert await page.code("delete", key=record, tag=shown["value"]["tag"]) == "invalid"
+        assert await page.code("create", **NEW) == "invalid"
+    assert (await orders.page(db / "shop")).items == [Order(1, "A-1")]
+
+
+async def test_no_key_of_a_deleted_table_is_put_back(page, db, orders) -> None:
+    """The keys that came back would be a table without its entries, or keep `prepare` from making one."""
+    keys = [key(*each) async for each, _ in db.items()]
+    version = (await page.ask("key", key=keys[0]))["version"]
+    await db.clear(("shop", "order"))
+
+    for each in keys:
+        assert "belongs to a table" in (await page.answer("put-back", key=each, version=version))["error"]["text"]
+    assert await db.count() == 0
 
 
 async def test_keys_that_are_only_named_like_those_of_a_table_can_be_changed(page, db) -> None:

@@ -1,0 +1,120 @@
+"""`kvorum set` and `kvorum delete` leave a table's indexes exact."""
+
+from dataclasses import dataclass
+
+import pytest
+from typer.testing import CliRunner
+
+import kvorum
+from kvorum.cli.commands import app
+from kvorum_client.tuples import pack
+from tests.support.harness import Cluster, shared
+
+
+@dataclass
+class Order:
+    id: int
+    number: str
+    customer: str
+
+
+orders = kvorum.Table("order", Order, key="id")
+by_number, by_customer = orders.index("number", unique=True), orders.index("customer")
+ORDERS = [Order(1, "A-1", "ana"), Order(2, "A-2", "ana")]
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    with shared(Cluster(tmp_path_factory.mktemp("node"), 1).alone()) as cluster:
+        yield cluster.nodes[0].endpoint
+
+
+@pytest.fixture
+def db(node):
+    with kvorum.connect(f"kvorum://{node}/shop?timeout=120") as db:
+        db.clear()
+        orders.prepare(db)
+        for order in ORDERS:
+            orders.put(db, order)
+        yield db
+
+
+@pytest.fixture
+def run(node):
+    """The command, with keys in hex or below the path of a URL."""
+
+    def command(*words, path="shop"):
+        target = ["--endpoints", node] if "--hex" in words else ["--url", f"kvorum://{node}/{path}?timeout=120"]
+        return CliRunner().invoke(app, [*words, *target])
+
+    return command
+
+
+def raw(*elements):
+    return pack(("shop", *elements)).hex()
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("set", "('order', 'record', 1)", "{}"),
+        ("set", "('order', 'record', 3)", "{}", "--if-absent"),
+        ("set", "('order', 'definition')", "{}"),
+        ("set", "('order', 'walk', 'rewrite', 'rename')", "true"),
+        ("set", "--hex", raw("order", "record", 1), "00", "--family", "default"),
+        ("delete", "('order', 'definition')"),
+        ("delete", "('order', 'unique', 'number', 'A-1')"),
+        ("delete", "--prefix", "('order', 'record')"),
+        ("delete", "--prefix", "('order', 'index', 'customer', 'ana')"),
+        ("delete", "--text-prefix", "('order', 'r')"),
+        ("delete", "--hex", "--prefix", raw("order", "unique")[:-6]),
+        ("delete", "--hex", "--range", raw("a"), raw("order", "e")),
+        ("delete", "--hex", "--range", raw("order", "record", 2), raw("z")),
+    ],
+    ids=" ".join,
+)
+def test_part_of_a_table_is_refused(db, run, words):
+    before = dict(db.items())
+    refused = run(*words)
+    assert (refused.exit_code, "table 'order'" in refused.stderr, dict(db.items())) == (1, True, before)
+
+
+@pytest.mark.parametrize("words", [("set", "(1,)", "{}"), ("delete", "--prefix", "(1,)")], ids=" ".join)
+def test_url_that_ends_inside_the_table_is_refused(db, run, words):
+    assert (run(*words, path="shop/order/record").exit_code, orders.page(db).items) == (1, ORDERS)
+
+
+@pytest.mark.parametrize("key", [("('order', 'record', 1)",), ("--hex", raw("order", "record", 1))], ids=" ".join)
+def test_record_is_deleted_with_its_entries(db, run, key):
+    """A missing record is no error."""
+    assert [run("delete", *key).exit_code for _ in range(2)] == [0, 0]
+    assert (orders.page(db).items, by_number.count(db), by_customer.count(db)) == (ORDERS[1:], 1, 1)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("--prefix", "order"),
+        ("--text-prefix", "ord"),
+        ("--hex", "--range", raw("order", "a"), raw("order", "z")),
+    ],
+    ids=" ".join,
+)
+def test_whole_table_is_deleted(db, run, words):
+    assert (run("delete", *words).exit_code, db.count()) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("set", "('song', 'record', 1)", "1"),
+        ("delete", "--prefix", "('song', 'index')"),
+        ("delete", "--prefix", "('order', 'note')"),
+        ("set", "--hex", raw("order", "record", 1), "00", "--family", "aside"),
+    ],
+    ids=" ".join,
+)
+def test_other_keys_are_written(db, run, words):
+    """They are only named like those of a table, or lie beside one."""
+    db.set(("song", "definition"), {"format": 1})
+    assert (run(*words).exit_code, by_customer.page(db).items) == (0, ORDERS)
