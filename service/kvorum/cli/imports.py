@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase
 
 TTL_S_MIN: Final = 0.1
+LATE_S: Final = 1.0
+"""A TTL starts when its commit arrives. A commit that has taken longer is repeated, with the time that is left."""
 
 
 @command("import", target_from(url_option(URL_HELP, required=True), OUTPUT))
@@ -101,6 +103,12 @@ class _Write(NamedTuple):
     ttl_s: float | None
     """0 deletes the key."""
     family: str | None
+    made_s: float
+    """The time from which ``ttl_s`` counts."""
+
+    def left_s(self) -> float | None:
+        """The TTL for a commit that is sent now."""
+        return self.ttl_s and max(self.ttl_s - max(0, time.time() - self.made_s), TTL_S_MIN)
 
 
 def _size(write: _Write) -> int:
@@ -210,6 +218,8 @@ class Import:
         self._keep_expired = keep_expired
         self._persist = persist
         self._written = self._expired = self._unknown = 0
+        self._starts: dict[float | None, float] = {}
+        """By the time of an export, the one moment from which all its TTLs count."""
         self._to_clear: set[str | None] = set()
         """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
@@ -293,6 +303,7 @@ class Import:
     def _write(self, runner: asyncio.Runner, db: AsyncDatabase, batches: Iterator[Batch], size: int | None) -> None:
         """One commit at a time, so the last line of a key wins. A file's next batch is prepared meanwhile."""
         self._expired = self._unknown = 0
+        self._starts.clear()
         commits = ((self._writes(batch), batch.characters) for batch in batches)
         with progress("importing", size) as advanced:
             following = next(commits, None)
@@ -300,9 +311,9 @@ class Import:
                 writes, characters = following
                 with contextlib.ExitStack() as under_way:
                     if writes and size is None:  # a pipe may stall, and a failed commit must end the import at once
-                        runner.run(self._commit(db, writes))
+                        runner.run(self._commit_in_time(db, writes))
                     elif writes:
-                        under_way.enter_context(_meanwhile(runner, self._commit(db, writes)))
+                        under_way.enter_context(_meanwhile(runner, self._commit_in_time(db, writes)))
                     following = next(commits, None)
                 advanced(characters, self._written)
         if self._to_clear:
@@ -311,23 +322,33 @@ class Import:
     def _writes(self, batch: Batch) -> list[_Write]:
         """What a batch writes at this moment, with what is left of its times to live."""
         writes: list[_Write] = []
+        now_s = time.time()
         for number, key, value, ttl_s, family, time_s, has_changes in batch.lines:
             left_s: float | None = None
             if ttl_s is None:
                 left_s = 0
             elif self._persist or ttl_s in (math.inf, UNKNOWN):
                 self._unknown += ttl_s == UNKNOWN and not self._persist
-            elif (left_s := self._left_of(ttl_s, time_s)) < TTL_S_MIN:
+            elif (left_s := self._left_of(ttl_s, time_s, now_s)) < TTL_S_MIN:
                 self._expired += 1
                 if not has_changes:
                     continue
                 left_s = 0  # or the value of the earlier export would stay
-            writes.append(_Write(number, key, value, left_s, self._family or family))
+            writes.append(_Write(number, key, value, left_s, self._family or family, now_s))
         return writes
 
-    def _left_of(self, ttl_s: float, time_s: float | None) -> float:
-        passed_s = 0.0 if self._keep_expired or time_s is None else max(0, time.time() - time_s)
-        return min(ttl_s - passed_s, TTL_S_MAX)
+    def _left_of(self, ttl_s: float, time_s: float | None, now_s: float) -> float:
+        start_s = now_s if self._keep_expired or time_s is None else min(time_s, now_s)
+        return min(ttl_s - (now_s - self._starts.setdefault(time_s, start_s)), TTL_S_MAX)
+
+    async def _commit_in_time(self, db: AsyncDatabase, writes: list[_Write]) -> None:
+        """So keys that had one end keep it, also across a failover between their commits."""
+        began_s = time.time()
+        await self._commit(db, writes)
+        if time.time() - began_s > LATE_S and any(write.ttl_s for write in writes):
+            written = self._written
+            await self._commit(db, writes)
+            self._written = written
 
     async def _rehearse(self, db: AsyncDatabase, demands: _Demands) -> None:
         """Have a node judge what is most likely to be above its limits, without writing it."""
@@ -342,11 +363,11 @@ class Import:
             transaction = db.client.transaction()
             for family in () if dry else self._to_clear:
                 transaction.clear_range(*span_of(db.space), family=family)
-            for _, key, value, ttl_s, family in writes:
-                if ttl_s == 0:
-                    transaction.delete(db.space.prefix + key, family=family)
+            for write in writes:
+                if write.ttl_s == 0:
+                    transaction.delete(db.space.prefix + write.key, family=write.family)
                 else:
-                    transaction.set(db.space.prefix + key, value, ttl_s=ttl_s, family=family)
+                    transaction.set(db.space.prefix + write.key, write.value, ttl_s=write.left_s(), family=write.family)
             await (Inspector(db.client).judge(transaction) if dry else transaction.commit())
         except (InvalidRequestError, TooLargeError) as problem:
             if not writes:
