@@ -61,7 +61,7 @@ class TableGuard:
         """The number and the key of one line for each table that the target may have."""
         lines: dict[bytes, tuple[int, bytes]] = {}
         for number, rest, value, _, family, _, has_changes in batch.lines:
-            if (self._family or family or DEFAULT_FAMILY) != DEFAULT_FAMILY:
+            if (self._family or family) not in {None, "", DEFAULT_FAMILY}:
                 continue
             key = self._prefix + rest
             for definition in possible_definitions(key):
@@ -69,7 +69,11 @@ class TableGuard:
                 is_whole = (self._replace or has_changes) and definition not in self._around
                 if not is_whole and self._brought.get(definition, number) >= number:
                     lines.setdefault(definition, (number, key))
-            if not has_changes and is_definition(value) and self._brought.setdefault(key, number) != number:
-                msg = f"line {number} brings the same table as line {self._brought[key]}: import only one export of it"
-                raise LineError(msg)
+            if is_definition(value):
+                self._bring(key, number, is_change=has_changes)
         return [*lines.values()]
+
+    def _bring(self, definition: bytes, number: int, *, is_change: bool) -> None:
+        if not is_change and (first := self._brought.setdefault(definition, number)) != number:
+            msg = f"line {number} brings the same table as line {first}: import only one export of it"
+            raise LineError(msg)

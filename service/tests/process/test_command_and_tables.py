@@ -74,6 +74,7 @@ def raw(*elements):
     ids=" ".join,
 )
 def test_part_of_a_table_is_refused(db, run, words):
+    """Also by a range that ends in the middle of a name."""
     before = dict(db.items())
     refused = run(*words)
     assert (refused.exit_code, "table 'order'" in refused.stderr, dict(db.items())) == (1, True, before)
@@ -81,6 +82,7 @@ def test_part_of_a_table_is_refused(db, run, words):
 
 @pytest.mark.parametrize("words", [("set", "(1,)", "{}"), ("delete", "--prefix", "(1,)")], ids=" ".join)
 def test_url_that_ends_inside_the_table_is_refused(db, run, words):
+    """The definition lies outside the URL's subspace."""
     assert (run(*words, path="shop/order/record").exit_code, orders.page(db).items) == (1, ORDERS)
 
 
@@ -101,6 +103,7 @@ def test_record_is_deleted_with_its_entries(db, run, key):
     ids=" ".join,
 )
 def test_whole_table_is_deleted(db, run, words):
+    """By any range that has all its keys."""
     assert (run("delete", *words).exit_code, db.count()) == (0, 0)
 
 

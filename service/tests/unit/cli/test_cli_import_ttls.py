@@ -57,4 +57,5 @@ def test_all_ttls_count_from_one_moment(ends, first, options):
 
 
 def test_commit_that_waits_for_a_failover_ends_with_the_others(ends):
+    """The second commit arrives after 20 seconds."""
     assert ends(OLD, ["--keep-expired"], [0, 20]) == pytest.approx([TTL_S] * 3, abs=0.01)
