@@ -58,6 +58,9 @@ FENCES: Final = 9
 EXACT: Final = 10
 """A key is gone when the clock reaches its deadline, even before its deletion. A commit may count without a limit."""
 
+CAUSAL: Final = 11
+"""No commit relies on the absence of an expired key before watchers can hear of its deletion."""
+
 FLOOR: Final = FENCES
 """
 Every peer that is let in can apply this version, so a leader raises the cluster to it without asking the members.
@@ -65,7 +68,7 @@ Every peer that is let in can apply this version, so a leader raises the cluster
 Clients' writes wait for that rise. Only code that applies entries, or runs before the rise, needs the lower versions.
 """
 
-NEWEST: Final = EXACT
+NEWEST: Final = CAUSAL
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

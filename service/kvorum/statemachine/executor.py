@@ -17,6 +17,7 @@ from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupE
 from kvorum.core.operations import AccessChange, MutationKind
 from kvorum.core.steps import finished
 from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
+from kvorum.statemachine.expiry.blanks import Blanks
 from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
 from kvorum.statemachine.expiry.overdue import Hidden, is_overdue
 from kvorum.statemachine.reads.clears import Clears, PastRange, value_before
@@ -153,6 +154,7 @@ class KvStoreExecutor:
         self.feed = ChangeFeed(engine, self._families, self._recent)
         self._gaps = Gaps(engine, self._state.last_commit_version)
         self._clears = Clears(engine, self._gaps)
+        self._blanks = Blanks(engine, self._has_all_rows_since)
         self.access = AccessRecords(engine)
         """Who may do what."""
         self.sweeper = Sweeper(engine, self._state, self._clears)
@@ -198,6 +200,7 @@ class KvStoreExecutor:
         the executor may hold on to the engine it was given.
         """
         self._gaps.retire()
+        self._blanks.retire()
         self._attach(engine, sessions)
         self.on_access_changed()
 
@@ -320,6 +323,8 @@ class KvStoreExecutor:
         self.entry_time_ms = entries[-1].time_ms
         self.sweeper.state = self._state
         self._gaps.note(group.changes)
+        if self._blanks.known:
+            self._blanks.note(group.changes, has_backlog=bool(self.lifetimes.backlog.clock_ms))
         if self.on_changes is not None:
             self.on_changes(group.changes)
         self._groups += 1
@@ -410,6 +415,10 @@ class KvStoreExecutor:
         backlog = self.lifetimes.backlog_at(view, version)
         return Hidden(backlog, version, view, self._newest_row, self.lifetimes.replaced) if backlog.clock_ms else None
 
+    def _has_all_rows_since(self, version: Index) -> bool:
+        """The sweep and large clears remove rows without a trace."""
+        return version >= self.low_watermark and not self._clears.above(version)
+
     def _newest_row(self, key: bytes) -> bytes | None:
         """For a scan, which may outlast the engine that it began with."""
         return self._read_row(key)
@@ -489,14 +498,14 @@ class KvStoreExecutor:
         at = now if version is None else version
         hidden = None if query.with_expired else self._hidden_at(view, at)
         rows: Iterator[tuple[bytes, bytes] | None]
-        if version is not None and clears and clears[-1].version > version:
-            rows = PastRange(view, clears, version).rows(begin, end, reverse=query.reverse)
+        if clears and clears[-1].version > at:
+            rows = PastRange(view, clears, at).rows(begin, end, reverse=query.reverse)
             if hidden is not None:
                 rows = hidden.left_out(rows, past=True)
             return _closing_after(scan_range(view, query, rows, None), view)
         rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
         if hidden is not None:
-            rows = hidden.left_out(rows)
+            rows = self._blanks.rows(view, rows, hidden, begin, end, reverse=query.reverse)
         return _closing_after(scan_range(view, query, rows, version, clears), view)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:

@@ -8,6 +8,7 @@ from kvorum_sim.seeded_bugs.mutation import Bug, edit
 
 _SIMULATED: Final = ("sim/test_backlogs.py",)
 _MODEL: Final = ("unit/statemachine/test_backlog_against_model.py",)
+_IN_BACKLOG: Final = "statemachine.commits.conflicts:ConflictCheck.refusal_in_backlog"
 _REASON: Final = "a random history never has more due keys than one entry deletes"
 
 BUGS: Final = (
@@ -31,7 +32,7 @@ BUGS: Final = (
         "no conflict with an expiry behind a backlog",
         0,
         "A transaction commits although a key that it has seen is gone for everybody else.",
-        (edit("statemachine.commits.conflicts:ConflictCheck.refusal_in_backlog", ("if has_expired", "if False")),),
+        (edit(_IN_BACKLOG, ("seen != lifetimes.backlog and", "False and")),),
         tests=_MODEL,
         reason=_REASON,
     ),

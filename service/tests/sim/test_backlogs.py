@@ -26,7 +26,7 @@ def timed(kind, *keys, ttl_ms=1000):
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("fault", ["follower restarts", "leader restarts", "none"])
 def test_key_behind_a_backlog_is_gone_for_reads_and_increments(algorithm, fault, monkeypatch):
-    """Each counter begins anew, and outlasts the backlog."""
+    """Each counter begins anew, once its turn has come."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world = World(1, bounds=Bounds(algorithm=algorithm))
     counters = {node_id: b"counter %d" % node_id for node_id in world.node_ids}
@@ -43,15 +43,19 @@ def test_key_behind_a_backlog_is_gone_for_reads_and_increments(algorithm, fault,
             world.start(victim)
         await world.until(lambda: all(map(is_ready, world.alive)), within_s=20, what="all are ready")
 
-        for node_id, counter in counters.items():
+        async def increment(node_id):
+            body = timed(MutationKind.INCREMENT, counters[node_id], ttl_ms=3_600_000)
+            return (await world.write(node_id, "increment", body))[0]
+
+        for node_id in counters:
             read = await world.get(0, node_id, b"code")
             assert (read.outcome, read.result) == (Outcome.OK, None)
-            increment = timed(MutationKind.INCREMENT, counter, ttl_ms=3_600_000)
-            assert (await world.write(node_id, "increment", increment))[0] == Outcome.OK
+            assert await increment(node_id) == Outcome.FAILED
         assert world.leader().executor.lifetimes.deadlines > 100, "the backlog has lasted"
 
-        await world.until(lambda: world.leader().executor.lifetimes.deadlines == 3, within_s=90, what="its end")
+        await world.until(lambda: not world.leader().executor.lifetimes.deadlines, within_s=90, what="its end")
         for node_id, counter in counters.items():
+            assert await increment(node_id) == Outcome.OK
             assert (await world.get(0, node_id, counter)).result == ONE
         await world.until(world.converged, within_s=5, what="all nodes to agree")
         world.check_equal_states()

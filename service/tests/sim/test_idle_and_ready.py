@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.core.cluster_version import FENCES
+from kvorum.core.cluster_version import EXACT, FENCES
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine.expiry import expiry
@@ -58,13 +58,14 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
         for node_id in world.node_ids:
             read = await world.get(0, node_id, key := b"79%d" % node_id)
             assert (read.outcome, read.result) == (Outcome.OK, None)
-            assert (await world.write(node_id, "add", add(key)))[0] == Outcome.OK
+            assert (await world.write(node_id, "add", add(key)))[0] == Outcome.FAILED
             assert (await world.set(0, node_id, b"new", b"v")).outcome == Outcome.OK
         assert world.leader().executor.lifetimes.keys_expired_total < 700
 
         await world.until(lambda: not world.leader().executor.lifetimes.deadlines, within_s=60, what="all are gone")
         for node_id in world.node_ids:
-            assert (await world.get(0, node_id, b"79%d" % node_id)).result == ONE
+            assert (await world.write(node_id, "add", add(key := b"79%d" % node_id)))[0] == Outcome.OK
+            assert (await world.get(0, node_id, key)).result == ONE
 
     world.run(story())
 
@@ -75,6 +76,8 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
 @pytest.mark.parametrize("delay_s", [0.002, 0.02, 0.06])
 def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(algorithm, delay_s, monkeypatch):
     """The crash comes before, between or after the additions, which a follower has forwarded."""
+    monkeypatch.setattr("kvorum_sim.process.NEWEST", EXACT)  # later versions refuse them
+    monkeypatch.setattr("kvorum_sim.restarts.NEWEST", EXACT)
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world, keys = World(1, bounds=Bounds(algorithm=algorithm)), [b"29%d" % number for number in range(10)]
 

@@ -372,6 +372,8 @@ class Timekeeper:
         return self._wall.stamp_ms() - attested.latest_ms if counts else 0
 
     def _clock_is_due(self, stamp_late_ms: int) -> bool:
+        if self._state.lifetimes.divided.rows:
+            return True  # writes wait for its end, even if clients have replaced all its other keys
         if not self._keys.runs:
             return False
         undated = self._standing.cluster_version >= DOWNTIME and not self._state.lifetimes.clock_at_ms

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import View
     from kvorum.statemachine.commits.clearing import CommitClears, Net
     from kvorum.statemachine.commits.conflicts import Overlay
-    from kvorum.statemachine.expiry.expiry import Backlog
+    from kvorum.statemachine.expiry.expiry import Lifetimes
     from kvorum.statemachine.rows.families import FamilyEntry
 
 ATOMIC_NAMES: Final[dict[int, str]] = {getattr(MutationKind, name): name for name in ATOMIC_OPERATIONS}
@@ -45,7 +45,8 @@ class NewestValues:
         entries: Sequence[Entry],
         nets: Mapping[Index, Mapping[tuple[bytes, bytes], bytes | None]],
         family_of: Callable[[bytes], FamilyEntry | None],
-        backlog: Backlog,
+        lifetimes: Lifetimes,
+        missed: list[bytes],
     ) -> None:
         """
         Look through a group.
@@ -56,14 +57,17 @@ class NewestValues:
             entries: The group.
             nets: What its commits have written, by version; all others are plain, or the end of a lease.
             family_of: Finds a family, those included that the group has created.
-            backlog: The keys of the store that count as missing.
+            lifetimes: Says which keys of the store count as missing.
+            missed: Gets each key that was asked for, and whose expiry is still under way.
         """
         self._view = view
         self._overlay = overlay
         self._entries = entries
         self._nets = nets
         self._family_of = family_of
-        self._backlog = backlog
+        self._backlog = lifetimes.backlog
+        self._divided = lifetimes.divided
+        self.missed = missed
 
     def get(self, name: bytes, key: bytes, clears: CommitClears | None, *, whole: bool = True) -> bytes | None:
         """
@@ -79,6 +83,8 @@ class NewestValues:
         if family is None:
             return None
         current_key = family.current + key
+        if self._divided.holds(current_key):
+            self.missed.append(current_key)
         version = self._overlay.newest().get(current_key)
         if version is None:
             return self._stored(current_key, whole=whole)
@@ -93,7 +99,10 @@ class NewestValues:
 
     def _stored(self, current_key: bytes, *, whole: bool) -> bytes | None:
         row = self._view.get(current_key)
-        if row is None or (self._backlog.clock_ms and is_overdue(self._backlog, self._view.get, current_key, row)):
+        if row is None:
+            return None
+        if self._backlog.clock_ms and is_overdue(self._backlog, self._view.get, current_key, row):
+            self.missed.append(current_key)
             return None
         return value_now(self._view, current_key, row if whole else emptied(row))
 

@@ -12,10 +12,12 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.cluster_version import BOUNDED_WORK
+from kvorum.core.cluster_version import BOUNDED_WORK, CAUSAL
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import DEFAULT_FAMILY, KeyRange, merged
 from kvorum.statemachine.commits.ran_out import RanOut
+from kvorum.statemachine.expiry.expiry import NO_BACKLOG
+from kvorum.statemachine.expiry.overdue import NOT_YET
 from kvorum.statemachine.reads.recent import RECENT_BYTES_MAX, Changes, ReadSet, stretches
 from kvorum.statemachine.rows.layout import CHANGES_END, CURRENT_DEFAULT, changes_key, read_changes, row_version
 
@@ -25,7 +27,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import AtomicCommit
     from kvorum.core.ports import View
-    from kvorum.statemachine.expiry.expiry import Lifetimes
+    from kvorum.statemachine.expiry.expiry import Backlog, Lifetimes
     from kvorum.statemachine.reads.clears import Clears
     from kvorum.statemachine.reads.recent import RecentChanges
     from kvorum.statemachine.rows.families import FamilyEntry
@@ -140,14 +142,23 @@ class ConflictCheck:
         versions = self.versions([CURRENT_DEFAULT + key for key in keys])
         return next((key for key, version in zip(keys, versions, strict=True) if version > commit.read_version), None)
 
-    def refusal_in_backlog(self, commit: AtomicCommit) -> Generator[None, None, Refusal | None]:
-        """For a commit that has passed `refusal`: refuse it if it has seen a key which is overdue now."""
-        if commit.read_version >= self._lifetimes.backlog.since:
-            return None
+    def refusal_in_backlog(self, commit: AtomicCommit, cluster_version: int) -> Generator[None, None, Refusal | None]:
+        """After `refusal`: a commit conflicts if it has seen a key that is overdue now, and waits if it missed one."""
+        lifetimes, version = self._lifetimes, commit.read_version
         read = yield from self._read_set(commit)
-        search = RanOut(self._lifetimes, self._view, read, commit.read_version)
-        has_expired = yield from _first_verdict(search.by_keys(), search.by_deadlines())
-        return _conflict(commit.read_version, "has expired") if has_expired else None
+        seen = lifetimes.backlog_at(self._view, version)
+        if seen != lifetimes.backlog and (yield from self._has_overdue(read, seen)):
+            return _conflict(version, "has expired")
+        if cluster_version >= CAUSAL and (self._has_divided(read) or (yield from self._has_overdue(read, NO_BACKLOG))):
+            return NOT_YET._replace(code=ErrorCode.CONFLICT) if commit.existing_style else NOT_YET
+        return None
+
+    def _has_divided(self, read: ReadSet) -> bool:
+        divided = self._lifetimes.divided
+        return any(map(divided.holds, read.keys)) or read._replace(keys=set()).meets(divided.keys)
+
+    def _has_overdue(self, read: ReadSet, excepted: Backlog) -> Generator[None, None, bool]:
+        return _first_verdict(*RanOut(self._lifetimes, self._view, read, self.overlay.newest(), excepted).searches())
 
     def versions(self, keys: Sequence[bytes]) -> list[Index]:
         """Newest version of each of these `current` keys, the group's own writes included; 0 if there is none."""

@@ -24,17 +24,18 @@ The rows, all in the space of `layout.META`::
 from __future__ import annotations
 
 import struct
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from functools import lru_cache
 from itertools import islice, repeat
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, EXACT, RESULTS
+from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, CAUSAL, DOWNTIME, EXACT, RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
 from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
+from kvorum.statemachine.expiry.divided import DIVIDED_PREFIX, DIVIDED_PREFIX_END, Divided
 from kvorum.statemachine.expiry.former import FormerRows
 from kvorum.statemachine.rows.ages import AGES_KEY, Ages
 from kvorum.statemachine.rows.layout import (
@@ -121,6 +122,7 @@ ROWS: Final = (
     (BACKLOG_PREFIX, BACKLOG_PREFIX_END),
     (CLOCK_KEY, CLOCK_AT_KEY + b"\x00"),
     (DEADLINE_PREFIX, DEADLINE_PREFIX_END),
+    (DIVIDED_PREFIX, DIVIDED_PREFIX_END),
     (EXPIRES_PREFIX, EXPIRES_PREFIX_END),
     (LEASE_PREFIX, LEASE_PREFIX_END),
     (LONG_PREFIX, LONG_PREFIX_END),
@@ -171,11 +173,14 @@ class Backlog(NamedTuple):
     """Their deadlines are at or before this time; 0 if there are no such keys."""
 
 
+NO_BACKLOG: Final = Backlog(0, 0)
+
+
 def _stored_backlog(view: View, end: bytes) -> Backlog:
     """The last one whose row is below ``end``."""
     for row, clock in view.iterate(BACKLOG_PREFIX, end, reverse=True):
         return Backlog(int.from_bytes(row[-8:], "big"), int.from_bytes(clock, "big"))
-    return Backlog(0, 0)
+    return NO_BACKLOG
 
 
 type _Ending = tuple[bytes, bytes]
@@ -240,8 +245,9 @@ class Lifetimes:
         """No deadline lies below this key: without it a look would step over the remains of all that have passed."""
         self.backlog = _stored_backlog(view, BACKLOG_PREFIX_END)
         """The present one."""
+        self.divided = Divided.load(view)
         self.cut_at = 0
-        """How many deadlines the latest EXPIRY entry took, if its limits made it stop; else 0."""
+        """About how many deadlines an EXPIRY entry takes, if its limits made the latest one stop; else 0."""
         self.deadlines_added_total = 0
         self.leases_ended_total = 0
         self.keys_expired_total = 0
@@ -365,6 +371,7 @@ class StagedLifetimes:
         self._count = len(known.leases)
         self.clock_ms, self._deadlines, self._looked_to = known.clock_ms, known.deadlines, known.looked_to
         self._clock_at_ms, self._backlog, self._cut_at = known.clock_at_ms, known.backlog, known.cut_at
+        self.divided = known.divided
         self._leases_ended = self._deadlines_added = 0
         self.keys_expired = 0
         """Keys that the group has ended so far."""
@@ -634,20 +641,29 @@ class StagedLifetimes:
         for lease_id in expiry.renewed:
             if self._lease(lease_id) is not None:
                 self._rows.put(TIME_PREFIX + pack_u64(lease_id), pack_u64(time_ms))
-        due = self._take_due()
+        due, is_divided = self._take_due()
         ending += [(row[DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
         self._retire_deadlines(due)
         overdue = self._overdue_among(due)
         ended = yield from self._end_keys(ending, version, overdue)
         self._replaced += [(at + key, deadline) for (key, at), deadline in overdue.items() if (key, at) not in ended]
+        self._note_divided(due if is_divided else (), ended)
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
+
+    def _note_divided(self, part: Sequence[tuple[bytes, bytes]], ended: set[_Ending]) -> None:
+        """``part`` has the rows that an entry has taken of a deadline, if it has left others."""
+        if part:
+            keys = [CURRENT + key for row, at in part if (key := row[DEADLINE_KEY_AT:], at) in ended]
+            self.divided = self.divided.continued(keys, self._rows)
+        elif self.divided.rows:
+            self.divided = self.divided.finished(self._rows)
 
     def note_backlog(self, index: Index, low_watermark: Index) -> bool:
         """After an EXPIRY entry: note the keys that it has left overdue. Returns whether the backlog has changed."""
         if self.cluster_version < EXACT:
             return False
-        is_left = self._cut_at and any(self._rows.iterate(self._looked_to, self._due_end()))
+        is_left = self.divided.rows or (self._cut_at and any(self._rows.iterate(self._looked_to, self._due_end())))
         clock_ms = self.clock_ms if is_left else 0
         if clock_ms == self._backlog.clock_ms:
             return False
@@ -688,21 +704,30 @@ class StagedLifetimes:
         """The rows of deadlines that the clock has reached are below this key."""
         return DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
 
-    def _take_due(self) -> list[tuple[bytes, bytes]]:
-        """The rows of deadlines that are due, as many as one entry may end."""
+    def _take_due(self) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """The rows of deadlines that are due, as many as one entry may end; and whether that divides a deadline."""
         due: list[tuple[bytes, bytes]] = []
         self._cut_at = 0
         if not self._deadlines:
-            return due
+            return due, False
         size, size_max = 0, DUE_BYTES_MAX if self.counts_bytes else inf
-        for row, bound_at in self._rows.iterate(self._looked_to, self._due_end()):
+        rows = self._rows.iterate(self._looked_to, self._due_end())
+        for row, bound_at in rows:
             due.append((row, bound_at))
             size += len(row)
             if len(due) == DUE_KEYS_MAX or size >= size_max:
-                self._looked_to, self._cut_at = row, len(due)
-                return due
+                return self._cut(due, next(rows, (b"",))[0])
         self._looked_to = self._due_end()
-        return due
+        return due, False
+
+    def _cut(self, due: list[tuple[bytes, bytes]], following: bytes) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """Keys that expire together are deleted together, unless they are too many for an entry of their own."""
+        deadline = due[-1][0][:DEADLINE_KEY_AT]
+        goes_on = self.cluster_version >= CAUSAL and following.startswith(deadline)
+        earlier = due[: bisect_left(due, (deadline,))] if goes_on else []
+        taken = earlier or due
+        self._looked_to, self._cut_at = taken[-1][0], max(len(taken), len(due) // 2)
+        return taken, goes_on and not earlier
 
     def _end_lease(self, lease_id: Index, ending: list[_Ending]) -> Generator[None]:
         """Forget a lease, and add its keys to those that end."""
@@ -787,6 +812,7 @@ class StagedLifetimes:
                 known.owners.pop(lease_id, None)
         known.clock_ms, known.deadlines, known.looked_to = self.clock_ms, self._deadlines, self._looked_to
         known.clock_at_ms, known.backlog, known.cut_at = self._clock_at_ms, self._backlog, self._cut_at
+        known.divided = self.divided
         known.deadlines_added_total += self._deadlines_added
         known.leases_ended_total += self._leases_ended
         known.keys_expired_total += self.keys_expired

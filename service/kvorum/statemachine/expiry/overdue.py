@@ -2,7 +2,8 @@
 Keys whose deadline has passed, and that are still to be deleted (consensus/DESIGN.md#backlogs).
 
 Such a key is *overdue*. Reads miss it, a write that looks at it finds nothing, and a transaction that has seen it
-conflicts. The last two follow from the store alone, so all replicas decide alike.
+conflicts. A commit that relies on its absence has to wait for its deletion. All but the first follow from the store
+alone, so all replicas decide alike.
 """
 
 from __future__ import annotations
@@ -38,6 +39,13 @@ FORGOTTEN: Final = Refusal(
     ErrorCode.TRANSACTION_TOO_OLD,
     "a key that was changed since may have expired before this read version; take a new one",
 )
+
+NOT_YET: Final = Refusal(
+    ErrorCode.UNAVAILABLE,
+    "this write relies on the absence of an expired key, and many keys that expired earlier are still being deleted; "
+    "nothing was done, retry",
+)
+"""Safety: no session keeps this outcome, because the client repeats the write under the same request id."""
 
 _MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
 
@@ -80,7 +88,7 @@ class Hidden:
             replaced: `Lifetimes.replaced`.
         """
         self._backlog = backlog
-        self._version = version
+        self.version = version
         self._view = view
         self._newest = newest
         self._replaced = replaced
@@ -92,13 +100,22 @@ class Hidden:
         Raises:
             RequestRefusedError: This node cannot tell.
         """
-        if row is None or row_version(row) > self._version:
+        if row is None or row_version(row) > self.version:
             return self._was_overdue(key)
         return is_overdue(self._backlog, self._newest if self._newest(key) == row else self._view.get, key, row)
 
+    def stays_missing(self, store: View, key: bytes, row: bytes) -> bool:
+        """Whether a key has had no value from this version on, given its row in the store as it is now."""
+        if row[0] != FLAG_TOMBSTONE:
+            return is_overdue(self._backlog, store.get, key, row)
+        if (deleted := row_version(row)) <= self.version:
+            return True
+        deadline = store.get(history_prefix_of_current(key) + pack_u64(deleted) + KIND_DELETE)
+        return bool(deadline and int.from_bytes(deadline, "big") <= self._backlog.clock_ms)
+
     def _was_overdue(self, key: bytes) -> bool:
         prefix = history_prefix_of_current(key)
-        after = prefix + pack_u64(self._version + 1)
+        after = prefix + pack_u64(self.version + 1)
         write, _ = next(iter(self._view.iterate(prefix, after, reverse=True)), (b"", b""))
         if write[-1:] != KIND_SET or (written := history_version(write)) >= self._backlog.since:
             return False
@@ -108,7 +125,7 @@ class Hidden:
             return int.from_bytes(noted, "big") <= self._backlog.clock_ms
         if _is_due(self._backlog, self._view.get, key, written):
             return True
-        if self._version < self._replaced.since:
+        if self.version < self._replaced.since:
             raise RequestRefusedError(*FORGOTTEN[:2])
         return False
 

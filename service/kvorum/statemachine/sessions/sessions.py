@@ -398,7 +398,7 @@ class Sessions:
         session.note(request_id, row)
 
     def repeat(self, session: Session) -> None:
-        """The newest use of a session decided nothing: its request was known, or is forgotten."""
+        """The newest use of a session decided nothing: its request was known, is forgotten, or must wait."""
         self.uses.append(pack_use(USE_REPEATED, session.last_index, session.last_time_ms, session.client_id))
 
     # --- forgetting ---------------------------------------------------------------------------------------------------

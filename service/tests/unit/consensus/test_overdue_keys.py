@@ -6,14 +6,15 @@ import random
 
 import pytest
 
-from kvorum.core.cluster_version import FENCES
-from kvorum.core.codec import encode_operation
+from kvorum.core.cluster_version import EXACT, FENCES
+from kvorum.core.codec import encode_operation, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.expiry import Expiry
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, Mutation, MutationKind, bound
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.expiry import expiry, former
+from kvorum.statemachine.expiry.overdue import NOT_YET
 from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.alone import EMBEDDED, Node, Waiter, put
@@ -48,9 +49,11 @@ def number(count):
     return count.to_bytes(8, "little")
 
 
-def send(node, *mutations, version=0, **conflicts):
+def send(node, *mutations, version=0, request_id=None, **conflicts):
     waiter = Waiter()
-    body = encode_operation(AtomicCommit(version, mutations, **conflicts))
+    body = encode_operation(AtomicCommit(version, mutations, existing_style=request_id is None, **conflicts))
+    if request_id is not None:
+        body = identified(body, bytes(16), request_id)
     node.subject.proposals.propose(body, waiter, node.loop.now, node.loop.now + 5)
     return waiter
 
@@ -99,20 +102,81 @@ def test_embedded_node_deletes_them_all_first():
     assert after_downtime(time=EMBEDDED).state.lifetimes.keys_expired_total == 600
 
 
-@pytest.mark.parametrize(
-    "mutation",
-    [
-        Mutation(MutationKind.ADD, b"", LAST, ONE),
-        Mutation(MutationKind.ADD_TO_COUNTER, b"", LAST, ONE),
-        Mutation(MutationKind.IF_ABSENT, b"", LAST),
-        Mutation(MutationKind.REMOVE, b"", LAST),
-        bound(Mutation(MutationKind.INCREMENT, b"", LAST, ONE), ttl_ms=60_000),
-        bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000),
-    ],
-)
-def test_write_that_looks_at_an_overdue_key_finds_nothing(mutation):
-    """Long before the backlog has come to that key, and what the write has made outlasts the backlog."""
+LOOKS = [
+    Mutation(MutationKind.ADD, b"", LAST, ONE),
+    Mutation(MutationKind.ADD_TO_COUNTER, b"", LAST, ONE),
+    Mutation(MutationKind.IF_ABSENT, b"", LAST),
+    bound(Mutation(MutationKind.INCREMENT, b"", LAST, ONE), ttl_ms=60_000),
+    bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000),
+]
+
+
+def watched(state, after):
+    """The version of each key's last change."""
+    commits = state.feed.read(after, state.applied_index)
+    return {commits.key(place): version for place, version in enumerate(commits.versions)}
+
+
+@pytest.mark.parametrize("mutation", LOOKS)
+def test_write_that_relies_on_an_overdue_key_comes_after_its_deletion(mutation):
+    """The client repeats it under one request id, and it takes effect once."""
     node = after_downtime()
+    before = before_downtime(node)
+
+    assert outcome(node, mutation, put(b"effect"), request_id=1) == NOT_YET
+    while (applied := outcome(node, mutation, put(b"effect"), request_id=1)) == NOT_YET:
+        assert node.read(b"effect") is None
+
+    assert (applied.unmet, applied.existed, node.state.lifetimes.keys_expired_total) == (False, 0, 600)
+    assert outcome(node, mutation, put(b"effect"), request_id=1).version == watched(node.state, before)[b"effect"]
+    assert node.read(LAST) == (ONE if mutation.value.endswith(ONE) else None)
+
+
+def test_calls_that_rely_on_no_overdue_key_go_on():
+    """Those that write nothing are reads. A removal deletes the key at once."""
+    node = after_downtime()
+    now = node.state.applied_index
+    others = {"conflict_keys": (b"kept", b"none"), "conflict_ranges": (KeyRange(b"", b"ke", b"z"),)}
+
+    assert isinstance(outcome(node, put(b"other"), version=now, **others), Applied)
+    assert outcome(node, Mutation(MutationKind.INCREMENT, b"", b"counter", ONE)).numbers == (1,)
+    assert outcome(node, Mutation(MutationKind.IF_EQUAL, b"", LAST, ONE), put(LAST)).unmet
+    assert outcome(node, bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000)).existed == 0
+    assert outcome(node, *(Mutation(MutationKind.REMOVE, b"", key) for key in (LAST, b"kept"))).existed == 1
+    assert watched(node.state, now)[LAST] == watched(node.state, now)[b"kept"]
+    assert node.state.lifetimes.keys_expired_total < 100
+
+
+def test_write_waits_for_all_keys_that_expired_with_the_one_that_it_relies_on():
+    """The first of them is deleted at once, and one entry cannot delete them all."""
+    node = after_downtime()
+    first, now = b"k000", node.state.applied_index
+    assert first in watched(node.state, before_downtime(node))
+
+    assert outcome(node, Mutation(MutationKind.IF_ABSENT, b"", first), put(b"effect")) == NOT_YET
+    assert outcome(node, put(b"effect"), version=now, request_id=1, conflict_keys=(first,)) == NOT_YET
+    ranges = (KeyRange(b"", b"a", b"k001"),)
+    assert outcome(node, put(b"effect"), version=now, request_id=2, conflict_ranges=ranges) == NOT_YET
+    drain(node)
+    assert isinstance(outcome(node, put(b"effect"), version=now, request_id=2, conflict_ranges=ranges), Applied)
+
+
+def test_wait_ends_if_clients_have_made_the_other_keys_permanent():
+    """No deadline is left then, so nothing else would make the leader propose an entry."""
+    node = after_downtime()
+    names = [b"later", *(b"k%03d" % number for number in range(1, 600))]
+    send(node, *(put(name, ttl_ms=600_000) for name in names))
+    outcome(node, *(Mutation(MutationKind.EXPIRE, b"", name) for name in names))
+    assert not node.state.lifetimes.deadlines
+    node.run(0.5)
+
+    assert outcome(node, Mutation(MutationKind.INCREMENT, b"", b"k000", ONE)).numbers == (1,)
+
+
+@pytest.mark.parametrize("mutation", [*LOOKS, Mutation(MutationKind.REMOVE, b"", LAST)])
+def test_write_finds_nothing_at_once_while_a_member_runs_the_previous_release(mutation):
+    """Long before the backlog has come to that key, and what the write has made outlasts the backlog."""
+    node = after_downtime(cluster_version_max=EXACT)
 
     applied = outcome(node, mutation)
     assert (applied.unmet, applied.existed) == (False, 0)
@@ -135,8 +199,8 @@ def test_write_finds_what_the_write_before_it_has_made_of_an_overdue_key():
 @pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(6))
 def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed):
-    """They meet each other and the backlog's own entries."""
-    chance, node = random.Random(seed), Node(outstanding_max=(8, 1000)[seed % 2])
+    """They meet each other and the backlog's own entries. At this cluster version, none has to wait."""
+    chance, node = random.Random(seed), Node(outstanding_max=(8, 1000)[seed % 2], cluster_version_max=EXACT)
     names = [(family, b"k%03d" % each) for family in (b"", b"other") for each in range(300)]
     node.commit(*(bound(Mutation(MutationKind.SET, *name, number(1000)), ttl_ms=60_000) for name in names))
     node.down_for(90)
@@ -164,9 +228,22 @@ def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed)
         }
 
 
-def test_transaction_replaces_a_key_that_it_has_missed():
-    """The new value stays, with its own time. One that read before the downtime may have seen the key."""
+@pytest.mark.parametrize("read", [{"conflict_keys": (LAST,)}, {"conflict_ranges": (KeyRange(b"", b"k5", b"z"),)}])
+def test_transaction_that_has_missed_an_overdue_key_waits_for_its_deletion(read):
+    """A client without request ids knows only conflicts. So does a transaction that has seen the key."""
     node = after_downtime()
+    before, now = before_downtime(node), node.state.applied_index
+
+    assert outcome(node, put(b"effect"), version=now, request_id=1, **read) == NOT_YET
+    assert outcome(node, put(b"effect"), version=now, **read).code == ErrorCode.CONFLICT
+    assert outcome(node, put(b"effect"), version=before, request_id=2, **read).code == ErrorCode.CONFLICT
+    drain(node)
+    assert isinstance(outcome(node, put(b"effect"), version=node.state.applied_index, **read), Applied)
+
+
+def test_transaction_replaces_a_key_that_it_has_missed_while_a_member_runs_the_previous_release():
+    """The new value stays, with its own time. One that read before the downtime may have seen the key."""
+    node = after_downtime(cluster_version_max=EXACT)
     before, now = before_downtime(node), node.state.applied_index
 
     ranges = (KeyRange(b"", b"k", b"l"),)
@@ -292,9 +369,10 @@ def test_key_behind_a_mass_expiry_is_gone_in_time(settings):
 
     assert node.read(b"code") is None
     increment = bound(Mutation(MutationKind.INCREMENT, b"", b"counter", ONE), ttl_ms=600_000)
-    assert outcome(node, increment).numbers == (1,)
     assert node.state.lifetimes.keys_expired_total < 1000
+    assert outcome(node, increment) == NOT_YET
     drain(node)
+    assert outcome(node, increment).numbers == (1,)
     assert node.read(b"counter") == ONE
 
 

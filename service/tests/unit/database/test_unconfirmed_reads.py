@@ -173,6 +173,7 @@ async def test_deposed_leader_shows_no_key_that_has_expired_behind_a_backlog(sit
 
     async def then_returns(tr, value):
         await ending(tr, value)
+        tr.cancel()  # a commit would wait for the deletion
         return value
 
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
