@@ -15,6 +15,7 @@ import os
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
+from kvorum_client._calls.batches import key_pages
 from kvorum_client._calls.points import in_one_term
 from kvorum_client._calls.watch import EVENTS_MAX, watch_request
 from kvorum_client.database.watches.changes import _Present
@@ -193,7 +194,7 @@ class Feed:
                 task.get_loop().call_soon_threadsafe(task.cancel)
 
     async def refresh(self) -> None:
-        """Take in every write that was acknowledged before this call. Calls that wait together share the outcome."""
+        """Take in every write and expiry from before this call. Calls that wait together share the outcome."""
         self.resume()
         clock = steady(asyncio.get_running_loop()).time
         called_at = clock()
@@ -287,8 +288,17 @@ class Feed:
         newest = await self.caller.read_version("read_index")
         self._leader_answered_in = os.getpid()
         with contextlib.suppress(TransactionTooOldError):
-            return newest.read_version >= before.version and await self._reach(newest, before.version)
+            if newest.read_version >= before.version and await self._reach(newest, before.version):
+                return not newest.backlog_version or await self._has_no_expired_key()
         return False
+
+    async def _has_no_expired_key(self) -> bool:
+        """No watch tells of an expired key before its deletion. A count misses it at once."""
+        if isinstance(state := self.state, Exception):
+            return False
+        fields: dict[str, object] = {"begin_key": self._span.begin, "end_key": self._span.end, "count_only": True}
+        pages = key_pages(self.caller.call, fields | {"read_version": state.version}, None, one_moment=True)
+        return len(state) == sum([page.count async for page in pages])
 
     async def _reach(self, newest: Any, version: int) -> bool:
         """Go from a version to that of a reply of getReadVersion. Raises TransactionTooOldError in another history."""
