@@ -10,6 +10,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client.database.values.own_keys import is_own
 from kvorum_client.tuples import _unpack_all, unpack
 from kvorum_idl.strings import BULK_MIN
 from kvorum_idl.values import COUNTER_BYTES, as_counter, is_counter
@@ -220,6 +221,27 @@ def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
         _undecodable(codec, key, error)
 
 
+def decode_listed(codec: Codec, key: Key, packed: bytes, value: bytes) -> Any:
+    """Do `decode_value` for a key that was found in a range, and so may be one of kvorum's own."""
+    try:
+        return codec.decode(value)
+    except Exception as error:  # noqa: BLE001 - it is raised again
+        return _own_value(codec, key, packed, value, error)
+
+
+def _own_value(codec: Codec, key: Key, packed: bytes, value: bytes, error: Exception) -> Any:
+    """After a codec's error: kvorum's own value as JSON, or else as bytes. For a program's key, the error is raised."""
+    pass_on(error)
+    if not is_own(packed, value):
+        _undecodable(codec, key, error)
+    try:
+        found = CODECS["json"].decode(value)
+    except (ValueError, RecursionError) as problem:
+        pass_on(problem)
+        return value
+    return value if found is None else found
+
+
 def _undecodable(codec: Codec, key: Key, error: Exception) -> NoReturn:
     pass_on(error)
     if _name_key(codec, key, error):
@@ -296,7 +318,7 @@ def _decode_each(
         try:
             found = decode(value)
         except Exception as error:  # noqa: BLE001 - it is raised again
-            _undecodable(codec, key, error)
+            found = _own_value(codec, key, packed, value, error)
         yield key, found
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.read_ahead import NO_CHANGE, Backlog
 from kvorum_client._connections.connection import look_at
-from kvorum_client.database.values.codecs import decode_value
+from kvorum_client.database.values.codecs import decode_listed
 from kvorum_client.database.values.given import timeout_of
 from kvorum_client.database.watches.cleared_keys import watch_keys
 from kvorum_client.errors import HistoryGoneError, TransactionTooOldError
@@ -54,7 +54,7 @@ def watched_range(space: Subspace, start: Key, prefix: Key) -> tuple[bytes, byte
 def change_of(event: Any, space: Subspace, codec: Codec) -> Change:
     """Decode an event that sets or deletes one key."""
     key = space.unpack(event.key)
-    value = None if event.value is None else decode_value(codec, key, event.value)
+    value = None if event.value is None else decode_listed(codec, key, event.key, event.value)
     return Change(key, value, expired=bool(event.expired))
 
 

@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.database.values.codecs import JsonCodec, decode_value
+from kvorum_client.database.values.codecs import JsonCodec, decode_listed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -81,8 +81,8 @@ class MirrorSnapshot(Mapping[Any, Any]):
 
     def _decode(self, key: Key, name: bytes) -> tuple[Any, Callable[[], Any] | None]:
         """Cache a value that nobody can change, or else the quickest way to a copy of it."""
-        stored = self._stored(self._space.pack(key))
-        value: Any = MISSING if stored is None else decode_value(self._codec, key, stored)
+        stored = self._stored(packed := self._space.pack(key))
+        value: Any = MISSING if stored is None else decode_listed(self._codec, key, packed, stored)
         entry: tuple[Any, Callable[[], Any] | None]
         if stored is None or type(value) in _IMMUTABLE:
             entry = value, None
@@ -91,7 +91,7 @@ class MirrorSnapshot(Mapping[Any, Any]):
         elif type(self._codec) is JsonCodec and len(stored) < _MARSHAL_DEPTH_MAX:
             entry = None, partial(marshal.loads, marshal.dumps(value))
         else:
-            entry = None, partial(decode_value, self._codec, key, stored)
+            entry = None, partial(decode_listed, self._codec, key, packed, stored)
         if len(self._cache) > self._count + _MISSES_CACHED:
             self._cache.clear()
         if stored is not None or len(name) <= KEY_OVERHEAD_BYTES:
