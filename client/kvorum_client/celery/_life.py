@@ -11,11 +11,11 @@ import uuid
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError, WatchRange
+from kvorum_client import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError, TooLargeError, WatchRange
 from kvorum_client.celery._insides import runs_tasks_here
 from kvorum_client.celery._keeper import Keeper
 from kvorum_client.celery._link import Link, log, log_dead_letters
-from kvorum_client.celery.stored import PAGE, Entry, Store, parts
+from kvorum_client.celery.stored import Entry, Store, parts
 from kvorum_client.database import KeptLease
 from kvorum_client.toolkit import LEASE_TTL
 from kvorum_idl.quantities import parse_duration
@@ -162,8 +162,15 @@ class Life:
 
     async def _return_held(self, name: str, *, own: bool, **options: Any) -> None:
         while True:
-            log_dead_letters(backs := await self.link.transact(partial(_bury, name, own=own), **options))
-            if len(backs) < PAGE:
+            page = self.link.page
+            try:
+                backs = await self.link.transact(partial(_bury, name, own=own, page=page), **options)
+            except TooLargeError:
+                if self.link.shrinks():
+                    continue
+                raise
+            log_dead_letters(backs)
+            if len(backs) < page:
                 return
 
     async def leave(self) -> None:
@@ -178,20 +185,20 @@ class Life:
             self._tend_keeper()
 
 
-async def _bury(name: str, store: Store, *, own: bool) -> list[Entry]:
+async def _bury(name: str, store: Store, *, own: bool, page: int) -> list[Entry]:
     """Give back a page of a consumer's messages, and return their entries."""
     keys = [store.space.pack(("consumer", name)), store.space.pack(("consumer", name, "alive"))]
     state, alive = await store.tr.get_many(keys)
     if not own and (state is None or alive is not None):
         return []
-    held = await store.entries(*store.space.range(("held", name)))
+    held = await store.entries(*store.space.range(("held", name)), page)
     version = await store.tr.get_read_version()
     backs = [
         each.before(version)._replace(deaths=each.deaths + (not own and not each.is_spared), redelivered=True)
         for each in held
     ]
     store.settle([*zip(held, backs, strict=True)], name)
-    if len(held) == PAGE:
+    if len(held) == page:
         store.tr.set(keys[0], b"dead")
     else:
         store.tr.delete(keys[0])

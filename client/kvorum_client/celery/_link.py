@@ -16,7 +16,7 @@ from kvorum_client._base.outage import Outage
 from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery import _urls
 from kvorum_client.celery._insides import sends_successors, workers
-from kvorum_client.celery.stored import Entry, Store
+from kvorum_client.celery.stored import PAGE, Entry, Store
 from kvorum_client.database import Database, Subspace
 from kvorum_client.toolkit import Bridge, sleep
 from kvorum_client.tuples import pack
@@ -49,6 +49,13 @@ class Link:
         self.soon = self.bridge.thread.loop.call_soon_threadsafe
         self.outage = Outage(self.client, "Celery's broker waits for kvorum: %s")
         self.has_answered = False
+        self.page = PAGE
+        """The most messages that a consumer's commit settles, claims or returns."""
+
+    def shrinks(self) -> bool:
+        """After a commit that was too large for the cluster's limits: whether the next one will be smaller."""
+        before, self.page = self.page, max(self.page // 2, 1)
+        return self.page < before
 
     def run[T](self, work: Coroutine[Any, Any, T], *, on_loop: bool = False) -> T:
         """Run a coroutine for kombu, which does not repeat a call after an OperationalError."""

@@ -13,13 +13,20 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kombu.exceptions import ConnectionError as ConnectionLost
 from kombu.exceptions import OperationalError
 
-from kvorum_client import ClientClosedError, ConflictError, KvorumError, LeaseNotFoundError, QuotaExceededError
+from kvorum_client import (
+    ClientClosedError,
+    ConflictError,
+    KvorumError,
+    LeaseNotFoundError,
+    QuotaExceededError,
+    TooLargeError,
+)
 from kvorum_client._base.reserve import Reserved
 from kvorum_client.celery._insides import is_cold, workers
 from kvorum_client.celery._life import Life
 from kvorum_client.celery._link import Link, background, log, log_dead_letters
 from kvorum_client.celery._moved import bring_forward
-from kvorum_client.celery.stored import DEATHS_MAX, LEASE_S, PAGE, Entry, Store
+from kvorum_client.celery.stored import DEATHS_MAX, LEASE_S, Entry, Store
 
 if TYPE_CHECKING:
     from kvorum_client.celery._inbox import Inbox
@@ -173,6 +180,9 @@ class Pump:
                     return await self._exchange(asked)
                 except LeaseNotFoundError:
                     self.life.drop_lease()
+                except TooLargeError:
+                    if not self.link.shrinks():
+                        raise
                 except ConflictError:
                     self._crowd = min(2 * self._crowd, 32)
                     await asyncio.sleep(random.uniform(0, self._crowd / 1000))
@@ -242,14 +252,14 @@ class Pump:
                 self.inbox.fail(ConnectionLost("the consumer's lease has ended, and its messages went to others"))
 
     async def _exchange(self, asked: Line | None) -> list[tuple[str, bytes | None]]:
-        store, settled = Store(self.link.space, self.link.client.transaction()), self.settled[:PAGE]
+        store, settled = Store(self.link.space, self.link.client.transaction()), self.settled[: self.link.page]
         if self._news and not asked:  # a version that a watch has seen needs no round of the quorum
             store.tr.set_read_version(max(self._news, self._committed))
         self._news = 0
         store.settle(settled, self.life.id)
         marks = self._write_marks(store)
         rooms = {} if _requeues(settled) else {asked: 1} if asked else self._choose(store)
-        taken = self._select(await self._look(store, rooms, None if asked else self.life.id), rooms)
+        taken = self._select(await self._look(store, rooms, None if asked else self.life.id), rooms)[: self.link.page]
         store.hold([entry for _, entry in taken], self.life.id)
         version = await store.tr.get_read_version() if rooms else 0
         served = Counter(line for line, _ in taken)
@@ -267,7 +277,7 @@ class Pump:
 
     def _write_marks(self, store: Store) -> list[tuple[str, tuple[Any, bool]]]:
         """The marks of tasks that begin come first, because those tasks wait for them."""
-        marks = sorted(self._marks.copy().items(), key=lambda each: each[1][1])[:PAGE]
+        marks = sorted(self._marks.copy().items(), key=lambda each: each[1][1])[: self.link.page]
         for tag, (channel, is_spared) in marks:
             if entry := channel.held.get(tag):
                 store.mark(entry, self.life.id, is_spared=is_spared)

@@ -420,9 +420,8 @@ def test_closing_counts_as_no_death(connect):
 
 def test_more_than_a_page_returns_and_is_purged(connect, monkeypatch):
     """The counters follow."""
-    for module in "stored", "_life", "_channel":
+    for module in "stored", "_link", "_channel":
         monkeypatch.setattr(f"kvorum_client.celery.{module}.PAGE", 3)
-    monkeypatch.setattr(Store.entries, "__defaults__", (3,))
     first, second = connect(), connect()
     send(first, "q", *range(8))
     assert stored(second, Store.survey, "q").oldest_at
@@ -593,6 +592,25 @@ def test_no_key_is_left_for_ever(connect, url):
     second.Producer().publish("answer", routing_key="never declared", delivery_mode=1)
     named("q")(second.default_channel).delete()
     assert [key for key, _ in db.items() if db.ttl(key) == math.inf or key[0] in {"consumer", "turn"}] == ["format"]
+
+
+def test_commits_of_consumers_shrink_to_the_limits_of_the_cluster(own_node):
+    """Claims, acks and the return of a dead consumer's messages would each be refused at every try."""
+    [node] = own_node.nodes
+    node.stop()
+    node.environment = {"KVORUM_LIMITS__MAX_TRANSACTION_OPERATIONS": "20"}
+    node.start()
+    url = f"{own_node.url}/app?timeout=60"
+    with Connection(url) as first, Connection(url) as second:
+        send(first, "q", *range(30))
+        assert drain(first, consume(first, "q"), 30) == [*range(30)]
+        die(first)
+        take(second, "other")
+        until(lambda: counts(second) == (30, 0, 0), "return")
+        drain(second, got := consume(second, "q"), 30)
+        for message in got:
+            message.ack()
+        until(lambda: counts(second) == (0, 0, 0), "acks")
 
 
 def test_a_full_store_refuses_clearly_and_can_be_purged(own_node):
