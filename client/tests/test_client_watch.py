@@ -405,3 +405,9 @@ def test_watch_made_without_a_loop_raises_only_once(monkeypatch) -> None:
     collect_garbage()
 
     assert not [each for each in unraisable if each.object is watch.Watch.__del__]
+
+
+def test_watch_whose_request_cannot_be_written_raises():
+    """No retry could make this version fit."""
+    with kvorum.connect("memory:") as db, db.watch(from_version=2**63) as changes, pytest.raises(InvalidRequestError):
+        changes.next(timeout=60)

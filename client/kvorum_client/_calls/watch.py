@@ -24,6 +24,7 @@ from kvorum_client.errors import (
     ClientClosedError,
     FutureVersionError,
     HistoryGoneError,
+    InvalidRequestError,
     KvorumError,
     NotOfferedError,
     PermissionDeniedError,
@@ -477,7 +478,7 @@ class _Trouble:
 def _is_final(problem: KvorumError) -> bool:
     """Whether every node would answer the same."""
     if problem.code is None:
-        return isinstance(problem, UnavailableError | TooLargeError) and not problem.retryable
+        return isinstance(problem, UnavailableError | TooLargeError | InvalidRequestError) and not problem.retryable
     return rule_of(problem.code).read is Retry.FAIL and not problem._passing  # noqa: SLF001 - of this package
 
 

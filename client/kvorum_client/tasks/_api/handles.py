@@ -78,7 +78,7 @@ class JobHandle[R]:
 
     def _found(self, info: JobInfo | None) -> JobInfo:
         if info is None:
-            msg = f"there is no job {self.id!r}: it was deleted or purged, or its transaction has not committed"
+            msg = f"there is no job {self.id!r:.200}: it was deleted or purged, or its transaction has not committed"
             raise JobNotFoundError(msg)
         return info
 
