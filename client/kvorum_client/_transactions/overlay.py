@@ -8,6 +8,7 @@ Pure: no I/O, no clock. `Overlay` holds the writes, `RangeRead` merges one range
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
+from functools import partial
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -30,6 +31,8 @@ _SORT_SHARE: Final = 64
 
 _NO_OPERATIONS: Final = Pending([])
 _begin: Final = itemgetter(0)
+_pair: Final = partial(tuple.__new__, KeyValue)
+"""Twice as quick as `KeyValue._make`."""
 
 
 class Undecided:
@@ -286,11 +289,10 @@ class RangeRead:
                 merged[key] = value
             elif (made := value.over(merged.pop(key, None))) is not None:
                 merged[key] = made
-        for key in sorted(merged, reverse=self._reverse):
-            self.pairs.append(KeyValue(key, merged[key]))
-            if len(self.pairs) == self._limit:
-                self._finish_at(key)
-                return
+        room = None if self._limit is None else self._limit - len(self.pairs)
+        self.pairs += map(_pair, sorted(merged.items(), key=_begin, reverse=self._reverse)[:room])
+        if len(self.pairs) == self._limit:
+            self._finish_at(self.pairs[-1].key)
 
     def _own_between(self, begin: bytes, end: bytes) -> list[bytes]:
         return self._own_order[bisect_left(self._own_order, begin) : bisect_left(self._own_order, end)]
@@ -327,6 +329,10 @@ class ConflictSet:
     def add_key(self, family: str, key: bytes) -> None:
         """Depend on one key."""
         self._keys.setdefault(family, set()).add(key)
+
+    def add_keys(self, family: str, keys: Iterable[bytes]) -> None:
+        """Depend on at least one key."""
+        self._keys.setdefault(family, set()).update(keys)
 
     def add_range(self, family: str, begin: bytes, end: bytes) -> None:
         """Depend on begin <= key < end; an empty range depends on nothing."""

@@ -49,6 +49,7 @@ if TYPE_CHECKING:
 
     from kvorum_client._base.arguments import Data
     from kvorum_client._calls.calls import Caller
+    from kvorum_client._transactions.atomic import Pending
     from kvorum_client._transactions.contention import Contender
     from kvorum_client._transactions.overlay import Overlay, Read
     from kvorum_client._transactions.scopes import Scope
@@ -343,19 +344,26 @@ class Transaction:
         keys = as_keys(given)
         self._must_be_open()
         name = family_name(family)
-        overlay = self.overlay
-        own = {key: overlay.lookup(name, key) for key in keys}
-        values = {key: value for key, (decided, value) in own.items() if decided}
-        pending = {key: overlay.pending(name, key) for key in own if key not in values}
-        if asked := [*pending]:
+        values, pending = self._own_values(name, keys)
+        if asked := [key for key in dict.fromkeys(keys) if key not in values]:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._begin_read((name, key, key + b"\x00"))
-            fields = {"column_family": family, "keys_only": keys_only}
-            for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
-                if conflict:
-                    self._conflicts.add_key(name, key)
-                values[key] = pending[key].over((found.value or b"") if found.found else None)
-        return [values[key] for key in keys]
+            results = await look_up(self._read, asked, {"column_family": family, "keys_only": keys_only})
+            if conflict:
+                self._conflicts.add_keys(name, asked)
+            values.update(zip(asked, _values_found(results), strict=True))
+        for key, operations in pending.items():
+            values[key] = operations.over(values[key])
+        return [*map(values.__getitem__, keys)]
+
+    def _own_values(self, family: str, keys: list[bytes]) -> tuple[dict[bytes, bytes | None], dict[bytes, Pending]]:
+        """The values that this transaction's writes decide, and its operations on the other keys."""
+        if not self.has_writes:
+            return {}, {}
+        overlay = self.overlay
+        own = {key: overlay.lookup(family, key) for key in keys}
+        values = {key: value for key, (decided, value) in own.items() if decided}
+        return values, {key: overlay.pending(family, key) for key in own if key not in values}
 
     async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Return a key's value at the read version, ignoring this transaction's writes. Causes no conflicts."""
@@ -904,6 +912,10 @@ class SnapshotReads:
         await self._transaction.before_unchecked_read()
         read = self._transaction.read_range
         return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
+
+
+def _values_found(results: list[Any]) -> list[bytes | None]:
+    return [(each.value or b"") if each.found else None for each in results]
 
 
 def _number(name: str, number: object) -> bytes:
