@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import assert_type
 
@@ -38,6 +38,8 @@ def test_blocking_table_has_the_type_of_its_records() -> None:
         orders.prepare(db)
         orders.put(db, order)
         assert assert_type(orders.get(db, 1), Order | None) == order
+        assert assert_type(orders.update(db, 1, replace), Order | None) == order
+        assert db.run(lambda tr: assert_type(orders.get(tr.snapshot, 1), Order | None)) == order
         assert assert_type(by_number.get(db, "A"), Order | None) == order
         assert assert_type(orders.page(db).items, list[Order]) == [order]
         assert assert_type(by_number.page(db), kvorum.Page[Order]).items == [order]
@@ -53,6 +55,7 @@ async def test_async_table_has_the_type_of_its_records() -> None:
         await orders.prepare(db)
         await orders.put(db, order)
         assert assert_type(await orders.get(db, 1), Order | None) == order
+        assert assert_type(await orders.update(db, 1, replace), Order | None) == order
         assert assert_type(await by_number.get(db, "A"), Order | None) == order
         assert assert_type((await orders.page(db)).items, list[Order]) == [order]
         assert assert_type(await by_number.page(db), kvorum.Page[Order]).items == [order]

@@ -2,9 +2,18 @@
 
 from __future__ import annotations
 
-from kvorum_client.tables._errors import DuplicateError, NotPreparedError
+from kvorum_client.tables._errors import DuplicateError, NotPreparedError, UnreadableRecordError
 from kvorum_client.tables._pages import Page
 from kvorum_client.tables.aio import AsyncIndex, AsyncTable
 from kvorum_client.tables.blocking import Index, Table
 
-__all__ = ["AsyncIndex", "AsyncTable", "DuplicateError", "Index", "NotPreparedError", "Page", "Table"]
+__all__ = [
+    "AsyncIndex",
+    "AsyncTable",
+    "DuplicateError",
+    "Index",
+    "NotPreparedError",
+    "Page",
+    "Table",
+    "UnreadableRecordError",
+]

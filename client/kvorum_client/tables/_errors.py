@@ -18,3 +18,14 @@ class DuplicateError(KvorumError):
 
 class NotPreparedError(KvorumError):
     """The table is not declared in this database, or the index is not filled. Call the table's ``prepare``."""
+
+
+class UnreadableRecordError(KvorumError, ValueError):
+    """A stored record is damaged, or does not fit its class. The error shows none of its values."""
+
+    key: Any = None
+    """The key of the record."""
+
+
+class InventionError(ValueError):
+    """The class would make up a value that a record lacks. Programs get this as an `UnreadableRecordError`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
+from types import NoneType
 from typing import Any, Final
 from uuid import UUID
 
@@ -22,9 +23,14 @@ KINDS: Final[tuple[Any, ...]] = (bool, (int, float, Decimal), str, bytes, UUID, 
 KIND_NAMES: Final = ("bool", "number", "str", "bytes", "UUID", "datetime", "date", "timedelta")
 """How a table's stored definition names them."""
 
-_NUMBER, _DATE, _MOMENT, _DURATION = range(4)
+_NUMBER, _DATE, _MOMENT, _DURATION = (pack(((kind,),))[:-1] for kind in range(4))
+"""How the nested tuple of each kind begins. `pack` is quicker for the flat rest."""
+_END: Final = b"\0"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _MICROSECOND: Final = timedelta(microseconds=1)
+_THEMSELVES: Final = (str, NoneType, bool, bytes, UUID)
+_NUMBERS: Final = (int, float, Decimal)
+_FROM_NINE: Final = str.maketrans("0123456789", "9876543210")
 
 
 def kind_of(cls: type) -> int | None:
@@ -34,29 +40,27 @@ def kind_of(cls: type) -> int | None:
 
 def sort_key(value: object) -> bytes:
     """Raises TypeError for a type without an order, and ValueError for a value that no index takes."""
-    packed = pack((_element(value),))
+    packed = pack((value,)) if isinstance(value, _THEMSELVES) else _packed(value)
     if len(packed) > SORT_KEY_BYTES_MAX:
         msg = f"an indexed value may take {SORT_KEY_BYTES_MAX:,} bytes, not {len(packed):,}"
         raise ValueError(msg)
     return packed
 
 
-def _element(value: object) -> Element:
-    if isinstance(value, Enum):
-        return _element(value.value)
-    if value is None or isinstance(value, str | bool | bytes | UUID):
-        return value
-    if isinstance(value, int | float | Decimal):
-        return _NUMBER, *_number(Decimal(value))
+def _packed(value: object) -> bytes:
     if isinstance(value, datetime):
-        if value.utcoffset() is None:
+        if value.tzinfo is None:
             msg = "a time without a zone has no place in an index: use datetime.now(UTC), or set tzinfo"
             raise ValueError(msg)
-        return _MOMENT, (value - _EPOCH) // _MICROSECOND
+        return pack(((value - _EPOCH) // _MICROSECOND,), _MOMENT) + _END
+    if isinstance(value, Enum):
+        return sort_key(value.value)
+    if isinstance(value, _NUMBERS):
+        return pack(_number(Decimal(value)), _NUMBER) + _END
     if isinstance(value, date):
-        return _DATE, value.toordinal()
+        return pack((value.toordinal(),), _DATE) + _END
     if isinstance(value, timedelta):
-        return _DURATION, value // _MICROSECOND
+        return pack((value // _MICROSECOND,), _DURATION) + _END
     msg = f"an index cannot sort a {type(value).__name__}; if JSON has it as text, pass that text"
     raise TypeError(msg)
 
@@ -69,7 +73,7 @@ def _number(value: Decimal) -> tuple[Element, ...]:
         return (-2 if value.is_signed() else 2,)
     if not value:
         return (0,)
-    digits = value.as_tuple().digits
+    digits = f"{value:e}".partition("e")[0].replace(".", "").strip("-0")
     if value.is_signed():
-        return -1, -value.adjusted(), "".join(str(9 - digit) for digit in digits).rstrip("9") + "~"
-    return 1, value.adjusted(), "".join(map(str, digits)).rstrip("0")
+        return -1, -value.adjusted(), digits.translate(_FROM_NINE) + "~"
+    return 1, value.adjusted(), digits

@@ -12,8 +12,9 @@ from kvorum_client.errors import InvalidRequestError
 from kvorum_client.subspace import BEHIND_ALL
 
 if TYPE_CHECKING:
-    from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.results import KeyValue
+    from kvorum_client.tables._errors import UnreadableRecordError
+    from kvorum_client.tables._stored import Reads
 
 
 LIMIT_MAX: Final = 10_000
@@ -29,6 +30,8 @@ class Page[R]:
     """The records."""
     cursor: str | None
     """Pass it as ``after`` to get the next page. It is text that fits into a URL, and None on the last page."""
+    unreadable: tuple[UnreadableRecordError, ...] = ()
+    """With ``skip_unreadable``, an error for each record that the page has left out."""
 
 
 class Span(NamedTuple):
@@ -44,7 +47,7 @@ class Span(NamedTuple):
         return low, max(low, self.stem + (self.end or BEHIND_ALL))
 
     async def read(
-        self, tr: Transaction, limit: int, after: str | None, *, reverse: bool
+        self, tr: Reads, limit: int, after: str | None, *, reverse: bool
     ) -> tuple[list[KeyValue], str | None]:
         """The pairs of a page, and its cursor."""
         if type(limit) is not int or not 1 <= limit <= LIMIT_MAX:

@@ -5,12 +5,15 @@ from __future__ import annotations
 import json
 from typing import Any, Final, NamedTuple
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import sort_key
 
 ABSENT: Final = object()
+DAMAGED: Final = "it is damaged, or was not written through its table. Replace it with put, or delete it"
 _SORT: Final = "$sort"
 _SORT_BEGINS: Final = b',"$sort":'
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_from_json: Final = json.JSONDecoder().raw_decode
 
 
 class Row(NamedTuple):
@@ -21,10 +24,16 @@ class Row(NamedTuple):
     """By path, the sort keys in hex that the JSON doesn't tell. Empty for a value that no index takes."""
 
     @classmethod
-    def decode(cls, stored: bytes) -> Row:
-        """Read what `encode` wrote."""
-        fields = json.loads(stored)
-        return cls(fields, fields.pop(_SORT))
+    def decode(cls, stored: bytes | None) -> Row | None:
+        """Read what `encode` wrote. None if there is no record, or if it is no JSON object."""
+        try:
+            fields = None if stored is None else json.loads(stored)
+        except (ValueError, RecursionError) as error:
+            pass_on(error)
+            return None
+        return (
+            cls(fields, sort) if isinstance(fields, dict) and isinstance(sort := fields.pop(_SORT, {}), dict) else None
+        )
 
     def encode(self) -> bytes:
         """One JSON object, which ends with the sort keys."""
@@ -49,6 +58,10 @@ class Row(NamedTuple):
             raise ValueError(msg)
         return bytes.fromhex(self.sort[path])
 
+    def sorts_as(self, path: str, value: object) -> bool:
+        """Whether a field's JSON is this very value, and tells its sort key."""
+        return path not in self.sort and type(found := self.at(path)) is type(value) and found == value
+
     def with_default(self, path: str, value: Any, sort: dict[str, str]) -> Row:
         """The row with a value for a field, if the field is absent from an object that is there."""
         parent = path.rpartition(".")[0]
@@ -57,9 +70,21 @@ class Row(NamedTuple):
         return Row(_with(self.fields, path, value), self.sort | sort)
 
 
+NOTHING: Final = Row({}, {})
+
+
 def fields_json(stored: bytes) -> bytes:
     """The JSON of a stored row without its sort keys."""
-    return stored.rpartition(_SORT_BEGINS)[0] + b"}"
+    fields, found, _ = stored.rpartition(_SORT_BEGINS)
+    if not found:
+        raise ValueError(DAMAGED)
+    return fields + b"}"
+
+
+def sort_of(stored: bytes) -> dict[str, str]:
+    """The `Row.sort` of a stored row, without the time that its fields would take."""
+    found = _from_json(stored.rpartition(_SORT_BEGINS)[2][:-1].decode(errors="replace"))[0]
+    return found if isinstance(found, dict) else {}
 
 
 def _with(fields: dict[str, Any], path: str, value: Any) -> dict[str, Any]:

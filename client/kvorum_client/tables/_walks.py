@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
-import math
 from abc import ABC, abstractmethod
 from bisect import bisect_left
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._api.inspection import Inspector
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import ConflictError, InvalidRequestError
 from kvorum_client.subspace import BEHIND_ALL
-from kvorum_client.tables._errors import NotPreparedError
+from kvorum_client.tables._errors import InventionError, NotPreparedError
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
-from kvorum_client.tables._rows import Row
+from kvorum_client.tables._rows import DAMAGED, Row
 from kvorum_client.tables._stored import INDEXES_MAX, Definition, Write, pointed, pointer
-from kvorum_client.toolkit import KEY_TTL
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -24,7 +23,7 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
     from kvorum_client.results import KeyValue
-    from kvorum_client.tables._shape import Shape
+    from kvorum_client.tables._checks import Checks
     from kvorum_client.tables._stored import Place, Spec
 
 BATCH_RECORDS: Final = 500
@@ -32,28 +31,57 @@ BATCH_WRITES: Final = 5000
 BATCH_BYTES: Final = 6 * 2**20
 """A batch ends at any of these, below the cluster's limits. It has at least one record."""
 
+_SAMPLE: Final = 5
+"""How many records tell `declare` that a class would make values up."""
 _DONE: Final = b"true"
 _DEFAULTS: Final = pack(("defaults",))
 
 
-async def declare(tr: Transaction, place: Place, specs: Sequence[Spec]) -> Definition:
+async def declare(tr: Transaction, place: Place, specs: Sequence[Spec], checks: Checks[Any]) -> Definition:
     """Store the table's definition, with those of the indexes and their defaults that it lacks."""
     stored = await tr.get(place.definition)
-    if stored is None and await tr.get_keys(place.prefix + b"\0", place.prefix + BEHIND_ALL, limit=1):
-        msg = f"other keys begin with {place.name!r}: give the table a name of its own"
-        raise InvalidRequestError(msg)
-    found = Definition(place.key_field, {}, {}) if stored is None else place.writable(stored)
+    found = await _empty(tr, place) if stored is None else place.writable(stored)
+    await _must_invent_nothing(tr, place, checks)
     new = {spec.name: spec._replace(filled=stored is None) for spec in specs if spec.name not in found.indexes}
     known = _with_new_defaults(found, specs)
-    wanted = found.with_indexes(known | new, place.type_of)
+    wanted = found.with_indexes(known | new, place.type_of).with_nested(checks.shape.outline.nested())
     if len(wanted.indexes) > INDEXES_MAX:
         msg = f"a table may have {INDEXES_MAX} indexes: drop some of {place.name!r}"
         raise InvalidRequestError(msg)
     if known != found.indexes:
         tr.set(place.walks + _DEFAULTS, pointer(b""))
-    if wanted != found or stored is None:
+    if wanted.encode() != stored:
         tr.set(place.definition, wanted.encode())
     return wanted
+
+
+async def declare_if_new(tr: Transaction, place: Place) -> None:
+    """Store a definition without indexes if there is none, so that a program may rewrite before it prepares."""
+    if await tr.get(place.definition) is None:
+        tr.set(place.definition, (await _empty(tr, place)).with_indexes({}, place.type_of).encode())
+
+
+async def _empty(tr: Transaction, place: Place) -> Definition:
+    if await tr.get_keys(place.prefix + b"\0", place.prefix + BEHIND_ALL, limit=1):
+        msg = f"other keys begin with {place.name!r}: give the table a name of its own"
+        raise InvalidRequestError(msg)
+    return Definition(place.key_field, {}, {}, {})
+
+
+async def _must_invent_nothing(tr: Transaction, place: Place, checks: Checks[Any]) -> None:
+    """Refuse a class that would make up a value for each of the first records. One bad record stops no start."""
+    if not checks.shape.outline.watched_columns:
+        return
+    pairs, errors = await tr.snapshot.get_range(place.records, place.records + BEHIND_ALL, limit=_SAMPLE), []
+    for key, stored in pairs:
+        try:
+            checks.record(stored)
+        except InventionError as error:
+            errors.append(place.unreadable(key[len(place.records) :], error))
+        except ValueError as error:
+            pass_on(error)
+    if errors and len(errors) == len(pairs):
+        raise errors[0]
 
 
 def _with_new_defaults(found: Definition, specs: Sequence[Spec]) -> dict[bytes, Spec]:
@@ -75,7 +103,9 @@ async def drop(tr: Transaction, place: Place, is_chosen: Callable[[Spec], bool])
 
 class Walk(ABC):
     """
-    Visits all records in batches. Each batch is a transaction that also stores the position, so any process can go on.
+    Visits the records in batches, up to the last key that existed when it began.
+
+    Each batch is a transaction that also stores the position and that key, so any process can go on.
 
     A batch conflicts only with writes to the records that it changes.
     """
@@ -101,55 +131,59 @@ class Walk(ABC):
         definition = place.writable(stored)
         if self._is_over(definition, progress):
             return True
-        begin, end = place.records + (pointed(progress) + b"\0" if progress else b""), place.records + BEHIND_ALL
-        pairs = await tr.snapshot.get_range(begin, end, limit=await self._limit(definition, begin, end))
-        if not pairs:
-            self._finish(tr, definition)
-            return True
-        writes = self._planned(definition, pairs)
+        done, last = await self._position(tr, progress)
+        begin, end = place.records + done + b"\0", place.records + last + b"\0"
+        limit = await self._limit(definition, begin, end) if begin < end else 0
+        pairs = await tr.snapshot.get_range(begin, end, limit=limit) if limit else []
+        writes, taken = self._planned(definition, pairs)
         await self._apply(tr, definition, writes)
-        tr.set(self._progress, pointer(writes[-1].key))
-        return False
+        if is_over := not pairs or taken == len(pairs) < limit:
+            self._finish(tr, definition)
+        else:
+            tr.set(self._progress, pointer(pairs[taken - 1].key[len(place.records) :] + last))
+        return is_over
+
+    async def _position(self, tr: Transaction, progress: bytes | None) -> tuple[bytes, bytes]:
+        """The last key that is done, and the last key of the walk. Either is empty if there is none."""
+        keys = [pack((key,)) for key in unpack(pointed(progress or b""))]
+        if len(keys) > 1:
+            return keys[0], keys[1]
+        records = self._place.records
+        found = await tr.snapshot.get_range(records, records + BEHIND_ALL, limit=1, reverse=True)
+        return b"".join(keys), found[0].key[len(records) :] if found else b""
 
     async def _limit(self, definition: Definition, begin: bytes, end: bytes) -> int:
         """How many records to read, so that large ones do not fill the memory. Half as many after a conflict."""
         if self._tried and self._tried[0] == begin:
             limit = self._tried[1] // 2
         else:
+            limit = min(BATCH_RECORDS, BATCH_WRITES // (1 + 2 * len(definition.indexes)))
             del self._ahead[: bisect_left(self._ahead, begin)]
-            if not self._ahead:
+            if len(self._ahead) < limit:
                 self._ahead, _, _ = await Inspector(self._db.client).sized_keys(begin, end)
-            limit = min(len(self._ahead), BATCH_RECORDS, BATCH_WRITES // (1 + 2 * len(definition.indexes)))
+            limit = min(limit, len(self._ahead) + 1)  # the one more shows that the walk is at its end
         self._tried = begin, max(limit, 1)
         return self._tried[1]
 
-    def _planned(self, definition: Definition, pairs: list[KeyValue]) -> list[Write]:
-        """The old and new rows of as many records as one commit can take."""
+    def _planned(self, definition: Definition, pairs: list[KeyValue]) -> tuple[list[Write], int]:
+        """The writes for as many records as one commit can take, and the number of those records."""
         place, specs, writes, size = self._place, definition.indexes.values(), list[Write](), 0
         # At worst an entry is deleted, and another one is read and set.
         entry_bytes = 3 * SORT_KEY_BYTES_MAX * sum(len(spec.fields) for spec in specs)
-        for stored_key, stored in pairs:
-            key, old = stored_key[len(place.records) :], Row.decode(stored)
-            new = definition.completed(self._changed(key, old))
-            size += entry_bytes + 4 * len(stored_key) * len(specs) + len(stored if new is old else new.encode())
+        for taken, (stored_key, stored) in enumerate(pairs):
+            if (write := self._write(definition, stored_key[len(place.records) :], stored)) is None:
+                continue
+            new = write.new.encode() if write.new and write.new is not write.old else stored
+            size += entry_bytes + 4 * len(stored_key) * len(specs) + len(new)
             if writes and size > BATCH_BYTES:
-                break
-            writes.append(Write(key, old, new))
-        return writes
+                return writes, taken
+            writes.append(write)
+        return writes, len(pairs)
 
-    async def _with_ttls(self, tr: Transaction, writes: list[Write]) -> list[Write]:
-        """Give each write the time that its record has left. If the record changes or ends, the commit conflicts."""
-        keys = [self._place.records + write.key for write in writes]
-        for key in keys:
-            tr.add_read_conflict_key(key)
-        shortest, longest, _ = KEY_TTL
-        return [
-            write if left == math.inf else write._replace(ttl_s=min(max(left or 0, shortest), longest))
-            for write, left in zip(writes, await tr.ttl_many(keys), strict=True)
-        ]
-
-    def _changed(self, key: bytes, row: Row) -> Row:  # noqa: ARG002 - for `Rewrite`
-        return row
+    def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
+        """What to do for one record. A damaged one has nothing that an index could take."""
+        old = Row.decode(stored)
+        return None if old is None else Write(key, old, definition.completed(old))
 
     @abstractmethod
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool: ...
@@ -158,17 +192,17 @@ class Walk(ABC):
     def _finish(self, tr: Transaction, definition: Definition) -> None: ...
 
     async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
-        """Write the rows that have changed. They are compared as JSON, because Python takes True for 1."""
-        changed = [write for write in writes if write.old and write.new and write.new.encode() != write.old.encode()]
-        await self._place.write(tr, definition.indexes.values(), await self._with_ttls(tr, changed), {})
+        """Write the rows that have changed."""
+        changed = [write for write in writes if write.new is not write.old]
+        await self._place.write(tr, definition.indexes.values(), await self._place.with_ttls(tr, changed), {})
 
 
 class Fill(Walk):
     """Gives the records that are older than an index their entries. Its name is that of the index."""
 
-    def __init__(self, db: AsyncDatabase, place: Place, name: bytes, shape: Shape[Any]) -> None:
+    def __init__(self, db: AsyncDatabase, place: Place, name: bytes, checks: Checks[Any]) -> None:
         super().__init__(db, place, name)
-        self._shape = shape
+        self._checks = checks
 
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the definition tells
         if self._name not in definition.indexes:
@@ -188,7 +222,7 @@ class Fill(Walk):
         holders = dict(zip(entries.values(), await tr.snapshot.get_many(entries.values()), strict=True))
         lacking = [write for write in writes if holders[entries[write.key]] != pointer(write.key)]
         whole = []
-        for write in await self._with_ttls(tr, lacking):
+        for write in await place.with_ttls(tr, lacking):
             entry = entries[write.key]
             if holder := holders[entry]:
                 raise place.duplicate(spec, holder, write.key)
@@ -202,11 +236,11 @@ class Fill(Walk):
         await place.write(tr, definition.indexes.values(), whole, {})
 
     def _must_sort_as_read(self, spec: Spec, writes: list[Write]) -> None:
-        """No lookup would find a record whose writer had another type for an indexed field."""
-        for key, _, row, _ in writes:
-            if row and (path := self._shape.misread(row, spec.fields)):
+        """No lookup would find a record that the class reads with another value than its writer had."""
+        for write in writes:
+            if write.new and (path := self._checks.misread_row(write.new, spec.fields)):
                 msg = (
-                    f"the record {unpack(key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
+                    f"the record {unpack(write.key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
                     " the class reads another type or value than was stored. Rewrite the table first"
                 )
                 raise ValueError(msg)
@@ -215,12 +249,21 @@ class Fill(Walk):
 class Rewrite(Walk):
     """Replaces each row by what a function makes of it."""
 
-    def __init__(self, db: AsyncDatabase, place: Place, name: str, change: Callable[[bytes, Row], Row]) -> None:
+    def __init__(
+        self, db: AsyncDatabase, place: Place, name: str, change: Callable[[Definition, bytes, Row], Row]
+    ) -> None:
         super().__init__(db, place, pack(("rewrite", name)))
         self._change = change
 
-    def _changed(self, key: bytes, row: Row) -> Row:
-        return self._change(key, row)
+    def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
+        if (old := Row.decode(stored)) is None:
+            raise self._place.unreadable(key, DAMAGED)
+        try:
+            new = self._change(definition, key, old)
+        except Exception as error:
+            error.add_note(f"while rewriting the record {unpack(key)[0]!r} of {self._place.name!r}")
+            raise
+        return None if new.encode() == stored else Write(key, old, new)
 
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the progress tells
         return progress == _DONE

@@ -2,9 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client.database import Database, Transaction
+from kvorum_client.database import (
+    AsyncDatabase,
+    AsyncReadTransaction,
+    Database,
+    ReadTransaction,
+    Transaction,
+    transactional,
+)
 from kvorum_client.tables.aio import AsyncTable
 from kvorum_client.toolkit import Bridge
 
@@ -56,19 +64,48 @@ class Table[R]:
         """
         _run(db, self._logic.prepare)
 
-    def put(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None) -> None:
+    def put(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None, keep_ttl: bool = False) -> None:
         """
-        Store a record, in place of the one with its key. Stored fields that the class does not know are kept.
+        Store a record, in place of the one with its key. Stored columns that the class does not know are kept.
 
-        The record expires after ``ttl`` seconds. Without ``ttl`` it never expires, even if the old record would have.
+        Args:
+            db: A database or a transaction.
+            record: An instance of the table's class.
+            ttl: The record expires after so many seconds. By default it never does, even if the old one would have.
+            keep_ttl: The record expires when the old one would have.
 
         Raises:
             DuplicateError: Another record has the same values in a unique index.
+            TypeError: The record would not be read back as it is.
+            ValueError: A changed column has stored members that the class does not know.
         """
-        _run(db, lambda twin: self._logic.put(twin, record, ttl=ttl))
+        _run(db, lambda twin: self._logic.put(twin, record, ttl=ttl, keep_ttl=keep_ttl))
 
-    def get(self, db: Database | Transaction, key: RecordKey) -> R | None:
-        """Return the record with this key, or None."""
+    def update(self, db: Database | Transaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
+        """
+        Call ``change`` with a record, and store and return its result. Return None if the key has no record.
+
+        This is one transaction, so ``change`` may run several times. The record keeps its key and its TTL.
+        """
+        _must_be_blocking(db)
+        return self._update(db, key, change)
+
+    @transactional
+    def _update(self, tr: Transaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
+        """Unlike the twin, it calls ``change`` in the caller's thread, where that may block."""
+        if (record := self.get(tr, key)) is None:
+            return None
+        changed = self._logic._records.updated(record, change)  # noqa: SLF001 - one class in two faces
+        self.put(tr, changed, keep_ttl=True)
+        return changed
+
+    def get(self, db: Database | ReadTransaction, key: RecordKey) -> R | None:
+        """
+        Return the record with this key, or None.
+
+        Raises:
+            UnreadableRecordError: The record is damaged, or does not fit the class.
+        """
         return _run(db, lambda twin: self._logic.get(twin, key))
 
     def delete(self, db: Database | Transaction, key: RecordKey) -> bool:
@@ -77,20 +114,22 @@ class Table[R]:
 
     def page(
         self,
-        db: Database | Transaction,
+        db: Database | ReadTransaction,
         *,
         begin: RecordKey | None = None,
         end: RecordKey | None = None,
         reverse: bool = False,
         limit: int = 100,
         after: str | None = None,
+        skip_unreadable: bool = False,
     ) -> Page[R]:
         """Return records in the order of their keys. The options are those of `Index.page`."""
-        return _run(
-            db, lambda twin: self._logic.page(twin, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
-        )
+        page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
+        return _run(db, lambda twin: page(twin, skip_unreadable=skip_unreadable))
 
-    def count(self, db: Database | Transaction, *, begin: RecordKey | None = None, end: RecordKey | None = None) -> int:
+    def count(
+        self, db: Database | ReadTransaction, *, begin: RecordKey | None = None, end: RecordKey | None = None
+    ) -> int:
         """Count the records that `page` selects. A node scans their keys."""
         return _run(db, lambda twin: self._logic.count(twin, begin=begin, end=end))
 
@@ -121,38 +160,38 @@ class Index[R]:
     def __init__(self, logic: AsyncIndex[R]) -> None:
         self._logic = logic
 
-    def get(self, db: Database | Transaction, *values: object) -> R | None:
+    def get(self, db: Database | ReadTransaction, *values: object) -> R | None:
         """Return the record that has these values in a unique index, or None."""
         return _run(db, lambda twin: self._logic.get(twin, *values))
 
     def page(
         self,
-        db: Database | Transaction,
+        db: Database | ReadTransaction,
         *values: object,
         begin: object = None,
         end: object = None,
         reverse: bool = False,
         limit: int = 100,
         after: str | None = None,
+        skip_unreadable: bool = False,
     ) -> Page[R]:
         """
         Return the records whose first fields have these values, in the order of the index and then of their keys.
 
         Args:
-            db: A database or a transaction.
+            db: A database, a transaction, or its ``snapshot``.
             *values: Values for the first fields of the index. Without any, all records are selected.
             begin: The lower bound of the next field, inclusive.
             end: The upper bound of the next field, exclusive.
             reverse: Begin with the last record.
             limit: The maximum number of records, up to 10,000.
             after: The `Page.cursor` of the previous page. Any other text raises `InvalidRequestError`.
+            skip_unreadable: List the unreadable records in `Page.unreadable`, instead of raising for the first.
         """
-        page = self._logic.page
-        return _run(
-            db, lambda twin: page(twin, *values, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
-        )
+        page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
+        return _run(db, lambda twin: page(twin, *values, skip_unreadable=skip_unreadable))
 
-    def count(self, db: Database | Transaction, *values: object, begin: object = None, end: object = None) -> int:
+    def count(self, db: Database | ReadTransaction, *values: object, begin: object = None, end: object = None) -> int:
         """Count the records that `page` selects. A node scans their entries."""
         return _run(db, lambda twin: self._logic.count(twin, *values, begin=begin, end=end))
 
@@ -161,12 +200,18 @@ class Index[R]:
         return _run(db, self._logic.drop)
 
 
-def _run[T](db: object, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
-    """Run ``call`` with the async twin of a database or a transaction."""
+def _run[T](db: Database | ReadTransaction, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:
+    """Run ``call`` with the async twin of a database, a transaction or a snapshot."""
+    _must_be_blocking(db)
     if isinstance(db, Transaction):
         return db._run_step(call)  # noqa: SLF001 - of this package
-    if not isinstance(db, Database):
-        msg = f"this needs what connect gives, or its transaction, not {type(db).__name__}; else use AsyncTable"
-        raise TypeError(msg)
+    if isinstance(db, ReadTransaction):
+        return db._thread.run(call(db._reads))  # noqa: SLF001 - of this package
     bridge = Bridge(db)
     return bridge.run(call(bridge.db))
+
+
+def _must_be_blocking(db: object) -> None:
+    if not isinstance(db, Database | ReadTransaction):
+        msg = f"this needs what connect gives, or its transaction, not {type(db).__name__}"
+        raise TypeError(f"{msg}; else use AsyncTable" if isinstance(db, AsyncDatabase | AsyncReadTransaction) else msg)

@@ -93,6 +93,14 @@ def test_record_is_deleted_with_its_entries(db, run, key):
     assert (orders.page(db).items, by_number.count(db), by_customer.count(db)) == (ORDERS[1:], 1, 1)
 
 
+@pytest.mark.parametrize("stored", [b"\xff", b"[]", b'{"id":1,"number":"A-1","customer":"ana"}'])
+def test_damaged_record_is_deleted(db, run, stored):
+    """A plain write has replaced it."""
+    db.with_codec("bytes").set(("order", "record", 1), stored)
+    assert run("delete", "('order', 'record', 1)").exit_code == 0
+    assert orders.page(db).items == by_customer.page(db).items == ORDERS[1:]
+
+
 @pytest.mark.parametrize(
     "words",
     [

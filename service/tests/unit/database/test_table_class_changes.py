@@ -4,7 +4,7 @@ import itertools
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from enum import StrEnum
+from enum import Enum, StrEnum
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
@@ -18,6 +18,7 @@ from pydantic import (
     PlainSerializer,
     PlainValidator,
     RootModel,
+    create_model,
     model_serializer,
     model_validator,
 )
@@ -154,20 +155,6 @@ def test_unique_index_that_its_default_breaks_leaves_running_code_writing(db):
     assert by_code.count(db, None) == 4
 
 
-def test_older_code_keeps_nested_fields_of_a_record_that_it_cannot_read(db):
-    """Also in lists and dicts."""
-    short, full = make_dataclass("Short", [("city", str)]), make_dataclass("Full", [("city", str), ("zip", str, "")])
-    (old, old_cls), (new, new_cls) = (
-        version(("state", state), ("home", cls | None), ("past", list[cls]), ("named", dict[str, cls]))
-        for state, cls in [(Literal["open"], short), (Literal["open", "held"], full)]
-    )
-    new.prepare(db)
-    new.put(db, new_cls(1, "held", full("a", "1"), [full("b", "2")], {"x": full("c", "3"), "y": full("d", "4")}))
-    old.put(db, old_cls(1, "open", short("e"), [short("b")], {"x": short("f")}))
-
-    assert new.get(db, 1) == new_cls(1, "open", full("e", "1"), [full("b", "2")], {"x": full("f", "3")})
-
-
 def laid_out(inside, *fields):
     """A table, and a function that makes its record. The fields are the record's own, or inside one of its fields."""
     if not inside:
@@ -269,7 +256,6 @@ def pairs(validator, item=int):
     [
         (dict[str, int], dict),
         (Tags, Tags),
-        (Open, Open.model_validate),
         (Home | dict[str, int], dict),
         (Home | Any, dict),
         (tuple[Home, dict[str, int]], lambda tags: (Home(city="a"), tags)),
@@ -312,22 +298,26 @@ def test_put_over_an_unreadable_record_brings_back_no_key_of_a_dict(db, annotati
     ],
 )
 @pytest.mark.parametrize("inside", [False, True])
-def test_put_over_an_unreadable_record_keeps_newer_fields_at_any_depth(db, annotation, holding, inside):
+def test_put_over_an_unreadable_record_drops_newer_fields_only_with_their_defaults(db, annotation, holding, inside):
     """The old class can't read the new record, whose state it does not know."""
     old, old_record = laid_out(inside, ("state", Literal["open"]), ("home", annotation(Short)))
     new, new_record = laid_out(inside, ("state", Literal["open", "held"]), ("home", annotation(Full)))
     new.prepare(db)
     new.put(db, new_record("held", holding(Full, Full("a", "1"))))
-    old.put(db, old_record("open", holding(Short, Short("b"))))
+    with pytest.raises(ValueError, match=r"would drop the stored member 'zip' .* delete it first"):
+        old.put(db, old_record("open", holding(Short, Short("b"))))
 
-    assert new.get(db, 1) == new_record("open", holding(Full, Full("b", "1")))
+    new.put(db, new_record("held", holding(Full, Full("a"))))
+    old.put(db, old_record("open", holding(Short, Short("b"))))
+    assert new.get(db, 1) == new_record("open", holding(Full, Full("b")))
 
 
 @pytest.mark.parametrize(
     ("of_card", "of_bank"),
     [([("number", str)], [("iban", str)]), ([("kind", Literal["a", "c"])], [("kind", Literal["b", "d"])])],
 )
-def test_put_over_an_unreadable_record_tells_the_members_of_a_union_apart(db, of_card, of_bank):
+@pytest.mark.parametrize("state", ["open", "held"], ids=["readable", "unreadable"])
+def test_newer_field_is_unknown_although_another_member_of_the_union_has_it(db, of_card, of_bank, state):
     """A card gains a field that a bank has already. The members differ in a required field, or in a tag."""
     owner = ("owner", str, "")
     short, full = make_dataclass("Short", of_card), make_dataclass("Full", [*of_card, owner])
@@ -335,22 +325,23 @@ def test_put_over_an_unreadable_record_tells_the_members_of_a_union_apart(db, of
     old, old_record = laid_out(True, ("state", Literal["open"]), ("pays", list[short | bank]))
     new, new_record = laid_out(True, ("state", Literal["open", "held"]), ("pays", list[full | bank]))
     new.prepare(db)
-    new.put(db, new_record("held", [full("a", "ana"), bank("b", "bo")]))
-    old.put(db, old_record("open", [short("a"), short("a")]))
+    new.put(db, new_record(state, [full("a", "ana"), bank("b", "ana")]))
 
-    assert new.get(db, 1) == new_record("open", [full("a", "ana"), full("a")])
+    with pytest.raises(ValueError, match="would drop"):
+        old.put(db, old_record("open", [short("c"), bank("b", "ana")]))
 
 
-def test_put_over_an_unreadable_record_finds_a_moved_item(db):
-    """The old class spells the item differently: with a default, and in another order."""
-    short = make_dataclass("Short", [("floor", int, 0), ("city", str, "")])
-    old, old_cls = version(("state", Literal["open"]), ("past", list[short]))
-    new, new_cls = version(("state", Literal["open", "held"]), ("past", list[Full]))
+def test_default_that_two_classes_differ_in_counts_as_a_value(db):
+    """The newest class would read the dropped member as another value."""
+    later = make_dataclass("Later", [("city", str), ("zip", str, "0000")])
+    (old, old_cls), (new, new_cls), (newest, _) = (version(("home", cls)) for cls in (Short, Full, later))
     new.prepare(db)
-    new.put(db, new_cls(1, "held", [Full("a", "1"), Full("b", "2")]))
-    old.put(db, old_cls(1, "open", [short(city="b")]))
+    new.put(db, new_cls(1, Full("a")))
+    newest.prepare(db)
+    new.prepare(db)
 
-    assert new.get(db, 1) == new_cls(1, "open", [Full("b", "2")])
+    with pytest.raises(ValueError, match=r"'zip' inside 'home'.*extra=\"allow\""):
+        old.put(db, old_cls(1, Short("b")))
 
 
 @pytest.mark.parametrize("rewrites", [False, True])
@@ -368,28 +359,16 @@ def test_items_of_a_set_keep_their_own_newer_fields(db, rewrites):
     assert new.get(db, 1) == record
 
 
-def test_dict_that_replaces_a_model_gets_none_of_its_newer_fields(db):
-    """They would be read as keys of the dict."""
-    (old, old_cls), (new, new_cls) = (version(("home", cls | dict[Literal["zip", "x"], str])) for cls in (Short, Full))
-    new.prepare(db)
-    new.put(db, new_cls(1, Full("a", "1")))
-    old.put(db, old_cls(1, {"x": "b"}))
-
-    assert old.get(db, 1) == old_cls(1, {"x": "b"})
-
-
 def test_put_is_refused_if_what_it_keeps_would_be_unreadable(db):
-    """A validator takes the stored key, and the class refuses its value."""
-    (old, old_cls), (new, new_cls) = (version(("tags", pairs(BeforeValidator, item))) for item in (str, int))
+    """A validator refuses the unknown column, which is no reason to drop it."""
+    old, old_cls = version(("buyer", str), ("customer", int))
+    new = kvorum.Table("thing", Renamed, key="id")
     old.prepare(db)
-    old.put(db, old_cls(1, [("admin", "yes")]))
+    old.put(db, old_cls(1, "ana", 7))
     with pytest.raises(ValueError, match="delete the record first"):
-        new.put(db, new_cls(1, [("user", 2)]))
-    assert old.get(db, 1) == old_cls(1, [("admin", "yes")])
+        new.put(db, Renamed(id=1, buyer="bo"))
 
-    new.delete(db, 1)
-    new.put(db, new_cls(1, [("user", 2)]))
-    assert new.get(db, 1) == new_cls(1, [("user", 2)])
+    assert old.get(db, 1) == old_cls(1, "ana", 7)
 
 
 @pytest.mark.parametrize(
@@ -410,17 +389,17 @@ def test_items_that_look_alike_keep_their_own_newer_fields(db, collection, annot
     old.put(db, old.get(db, 1))
 
     notes = {item.note: item.value for item in new.get(db, 1).items}
-    assert notes == {note: value.lower() if collection is list else value for note, value in enumerate(values)}
+    assert notes == dict(enumerate(values))
 
 
-def test_set_that_shrinks_for_older_code_keeps_the_newer_fields_of_its_other_items(db):
+def test_set_that_shrinks_for_older_code_keeps_all_its_items(db):
     """Two items differ only in a newer field, so the old class reads them as one."""
     (old, _), (new, new_cls) = version(("homes", set[Short])), version(("homes", set[Full]))
     new.prepare(db)
     new.put(db, new_cls(1, {Full("a", "1"), Full("a", "2"), Full("b", "3")}))
     old.put(db, old.get(db, 1))
 
-    assert new.get(db, 1).homes in [{Full("a", zip_code), Full("b", "3")} for zip_code in "12"]
+    assert new.get(db, 1).homes == {Full("a", "1"), Full("a", "2"), Full("b", "3")}
 
 
 class Renamed(BaseModel):
@@ -439,27 +418,12 @@ def test_old_name_that_a_validator_renames_does_not_undo_a_put(db):
     new = kvorum.Table("thing", Renamed, key="id")
     old.prepare(db)
     old.put(db, old_cls(1, "ana", "kept"))
+    new.prepare(db)
+    assert new.get(db, 1) == Renamed(id=1, buyer="ana")
     new.put(db, Renamed(id=1, buyer="bo"))
 
     assert new.get(db, 1).buyer == "bo"
     assert old.get(db, 1) == old_cls(1, "dropped", "kept")
-
-
-class RenamedWithHome(Renamed):
-    home: Short
-
-
-def test_old_name_that_a_validator_renames_stays_in_another_model(db):
-    """There it is a field that the class does not know."""
-    home = make_dataclass("Home", [("city", str), ("customer", str, "lost")])
-    old, old_cls = version(("home", home), ("customer", str, "dropped"))
-    new = kvorum.Table("thing", RenamedWithHome, key="id")
-    old.prepare(db)
-    old.put(db, old_cls(1, home("a", "kept"), "ana"))
-    new.put(db, RenamedWithHome(id=1, buyer="bo", home=Short("b")))
-
-    assert new.get(db, 1).buyer == "bo"
-    assert old.get(db, 1) == old_cls(1, home("b", "kept"), "dropped")
 
 
 class Line(BaseModel):
@@ -525,13 +489,34 @@ def test_class_that_forbids_other_fields_keeps_them_beside_a_model_that_allows_t
     assert new.get(db, 1) == ClosedWithNote(id=1, home=Open(floor=5), note="kept")
 
 
-def test_item_that_a_validator_changes_does_not_take_the_place_of_another(db):
-    """It reads as the second item is stored, and only the third has a count."""
-    line = make_dataclass("Line", [("buyer", Annotated[str, AfterValidator(str.lower)]), ("count", int, 1)])
-    (old, _), (new, new_cls) = version(("lines", list[line])), version(("lines", list[dict[str, Any]]))
-    lines = [{"buyer": "A", "note": 0}, {"buyer": "a", "note": 1}, {"buyer": "b", "note": 2, "count": 3}]
+def test_forbidden_member_changes_the_reading_of_no_other_column(db):
+    """Without their extra members, both members of the union would fit."""
+    bare = create_model("Bare", __config__={"extra": "forbid"}, note=(str, ""))
+    level = create_model("Level", level=Enum("Level", ["LOW"]))
+    strict = create_model("Strict", __config__={"extra": "forbid"}, city=str)
+    (old, _), (new, new_cls) = (version(("plan", bare | level), ("home", home)) for home in (strict, Full))
     new.prepare(db)
-    new.put(db, new_cls(1, lines))
-    old.put(db, old.get(db, 1))
+    new.put(db, new_cls(1, plan := level(level=1), Full("a", "1")))
 
-    assert [line["note"] for line in new.get(db, 1).lines] == [0, 1, 2]
+    assert old.get(db, 1).plan == plan
+
+
+def test_rename_by_the_manual_loses_no_write_of_two_releases_that_run_together(db):
+    """Each release has its fields, the one that it reads, and those that it writes."""
+    both = [("customer", str, ""), ("buyer", str, "")]
+    releases = [
+        (version(("customer", str)), "customer", ["customer"]),
+        (version(*both), "customer", ["customer", "buyer"]),
+        (version(*both), "buyer", ["customer", "buyer"]),
+        (version(("buyer", str)), "buyer", ["buyer"]),
+    ]
+    names = map(str, itertools.count())
+    for deploy, running in enumerate(itertools.pairwise(releases)):
+        for (table, cls), _, written in reversed(running):
+            table.prepare(db)
+            table.put(db, cls(1, **dict.fromkeys(written, name := next(names))))
+            assert [getattr(each.get(db, 1), read) for (each, _), read, _ in running] == [name, name]
+        if deploy == 0:
+            (table, _), *_ = releases[1]
+            table.rewrite(db, "copy", lambda fields: fields | {"buyer": fields["customer"]})
+            assert table.get(db, 1).buyer == name

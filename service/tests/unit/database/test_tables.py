@@ -14,6 +14,7 @@ import pydantic
 import pytest
 
 import kvorum
+from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.tables import _walks
 from kvorum_client.tables._order import sort_key
 
@@ -180,36 +181,31 @@ def test_older_code_keeps_and_indexes_a_field_that_it_does_not_know(db, values):
     assert [ids(by_value.page(db, value)) for value in values] == [[-n] for n in range(len(values))]
 
 
-def test_older_code_keeps_nested_fields(db):
-    """Also in lists, and although its classes forbid other fields. Aliases are not stored."""
+def test_older_model_that_allows_extras_carries_newer_fields(db):
+    """Each item keeps its own, and the index its sort key. Aliases are not stored."""
 
-    class Line(pydantic.BaseModel, extra="forbid", strict=True):
+    class Line(pydantic.BaseModel, extra="allow", strict=True):
         item: str = pydantic.Field(alias="Item")
 
     class NewLine(Line):
         price: Decimal = Decimal(0)
 
-    old, new = (
-        pydantic.create_model("Cart", id=int, best=line, lines=list[line], tags=dict[str, int])
-        for line in (Line, NewLine)
-    )
+    old, new = (pydantic.create_model("Cart", id=int, best=line, lines=list[line]) for line in (Line, NewLine))
     tea, rice, milk = (NewLine(Item=item, price=Decimal(n)) for n, item in enumerate(("tea", "rice", "milk"), 9))
-    carts = table(db, new, new(id=1, best=tea, lines=[tea, rice, milk], tags={"a": 1}))
+    carts = table(db, new, new(id=1, best=tea, lines=[tea, rice, milk]))
     by_price = carts.index("best.price")
     carts.prepare(db)
     older = table(db, old)
     cart = older.get(db, 1)
-    cart.best.item, cart.lines, cart.tags = "mate", [cart.lines[2], Line(Item="oats"), cart.lines[0]], {}
+    cart.best.item, cart.lines = "mate", [cart.lines[2], Line(Item="oats"), cart.lines[0]]
     older.put(db, cart)
 
     (found,) = by_price.page(db, 9).items
-    assert [(line.item, line.price) for line in (found.best, *found.lines)] == [
-        ("mate", 9),
-        ("milk", 11),
-        ("oats", 10),
-        ("tea", 9),
-    ]
-    assert found.tags == {}
+    prices = [(line.item, line.price) for line in (found.best, *found.lines)]
+    assert prices == [("mate", 9), ("milk", 11), ("oats", 0), ("tea", 9)]
+    cart.best = cart.lines[0]
+    with pytest.raises(TypeError, match=r"does not store 'best.price' as the table's index sorts it"):
+        older.put(db, cart)
 
 
 def test_records_without_an_indexed_field_get_its_default(db):
@@ -281,6 +277,84 @@ def test_entries_have_the_ttl_of_their_record(db):
     assert ttls() == pytest.approx([3600] * 3, abs=600)
     orders.put(db, orders.get(db, 1))
     assert ttls() == [math.inf] * 3
+
+
+def test_update_keeps_the_end_of_a_record_and_its_entries(db, monkeypatch):
+    """Only an entry that moves gets the time that is left, so no number of updates prolongs a record."""
+    orders, by_number, _ = shop(db)
+    orders.put(db, Order(1, "A"), ttl=3600)
+    ttl_many = Transaction.ttl_many
+
+    async def late(tr, keys):
+        return [left + 3600 for left in await ttl_many(tr, keys)]
+
+    monkeypatch.setattr(Transaction, "ttl_many", late)
+    assert orders.update(db, 1, lambda order: replace(order, number="B")) == by_number.get(db, "B") == Order(1, "B")
+    ttls = {key[1]: db.ttl(key) for key in db.keys(("order",)) if key[1] != "definition"}
+    assert ttls == pytest.approx({"record": 3600, "index": 3600, "unique": 7200}, abs=600)
+
+
+@pytest.mark.parametrize("ttl", [None, 7200])
+def test_update_keeps_the_ttl_that_its_own_transaction_has_given(db, ttl):
+    """The stored record has another one."""
+    orders, *_ = shop(db)
+    orders.put(db, Order(1, "A"), ttl=3600)
+
+    def body(tr):
+        orders.put(tr, Order(1, "B"), ttl=ttl)
+        for number in "CD":
+            orders.update(tr, 1, lambda order, number=number: replace(order, number=number))
+
+    db.run(body)
+    ttls = [db.ttl(key) for key in db.keys(("order",)) if key[1] != "definition"]
+    assert ttls == pytest.approx([ttl or math.inf] * 3, abs=600)
+
+
+def test_update_needs_a_record_and_keeps_its_key(db):
+    """The function may block, also on the same database."""
+    orders, *_ = shop(db, 1)
+    assert orders.update(db, 9, pytest.fail) is None
+    assert orders.update(db, 0, lambda order: replace(order, customer=db.get("name", "bo"))).customer == "bo"
+    with pytest.raises(ValueError, match="cannot change a key"):
+        orders.update(db, 0, lambda order: setattr(order, "id", 1) or order)
+    with pytest.raises(TypeError, match="must return the Order to store, not NoneType"):
+        orders.update(db, 0, lambda _: None)
+    assert ids(orders.page(db)) == [0]
+
+
+async def test_gathered_updates_lose_nothing():
+    """In transactions of their own, and in one."""
+    orders = kvorum.AsyncTable("order", Order, key="id")
+
+    async def race(db):
+        await asyncio.gather(*(orders.update(db, 1, lambda old: replace(old, number=old.number + "x")) for _ in "123"))
+
+    async with kvorum.connect_async("memory:") as db:
+        await orders.prepare(db)
+        await orders.put(db, Order(1, ""))
+        await race(db)
+        await db.run(race)
+        assert (await orders.get(db, 1)).number == "x" * 6
+
+
+@pytest.mark.parametrize("is_snapshot", [False, True])
+def test_reads_through_a_snapshot_cause_no_conflict(db, is_snapshot):
+    """They see the transaction's own writes."""
+    orders, by_number, by_customer = shop(db, 2)
+    seen = []
+
+    def body(tr):
+        orders.put(tr, Order(2, "A-2"))
+        source = tr.snapshot if is_snapshot else tr
+        pages = orders.page(source), by_customer.page(source, "ana")
+        found = orders.get(source, 0), by_number.get(source, "A-0")
+        seen.append([*(len(page.items) for page in pages), orders.count(source), by_customer.count(source), *found])
+        if len(seen) == 1:
+            orders.put(db, Order(0, "B"))
+
+    db.run(body)
+    assert seen[0] == [3, 3, 3, 3, Order(0, "A-0"), Order(0, "A-0")]
+    assert len(seen) == (1 if is_snapshot else 2)
 
 
 def test_rewrite_resumes_and_runs_once(db, monkeypatch):
@@ -382,6 +456,9 @@ class Open(pydantic.BaseModel, extra="allow"):
         (lambda db, *_: (db.set(("x", "order", 1), ""), table(db / "x", Order)), kvorum.KvorumError, "other keys"),
         (lambda *_: kvorum.Table("login", Login, key="id").index("tags"), TypeError, "no single value"),
         (lambda db, *_: table(db / "x", Open, Open(id=1, **{"$sort": 1})), ValueError, "cannot have a field"),
+        (lambda db, t, _: t.put(db, Order(1), ttl=1, keep_ttl=True), kvorum.InvalidRequestError, "excludes ttl"),
+        (lambda db, t, _: db.run(lambda tr: t.put(tr.snapshot, Order(1))), TypeError, "snapshot only reads"),
+        (lambda _, t, __: t.update("db", 1, replace), TypeError, "not str$"),
         (lambda *_: kvorum.Table("order", dict, key="id"), TypeError, "dataclass or a pydantic model"),
     ],
 )

@@ -1,0 +1,116 @@
+"""Checks that a read invents nothing, and that it shows the values which the indexes have."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from pydantic_core import SchemaValidator, core_schema
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client.tables._errors import InventionError
+from kvorum_client.tables._json import to_text
+from kvorum_client.tables._members import members, model_gaps
+from kvorum_client.tables._order import sort_key
+from kvorum_client.tables._rows import NOTHING, Row, fields_json, sort_of
+from kvorum_client.tables._values import value_at
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client.tables._members import Gap
+    from kvorum_client.tables._shape import Shape
+
+
+class Checks[R]:
+    """Reads the records of a table that looks them up by the ``indexed`` fields."""
+
+    def __init__(self, shape: Shape[R], indexed: Iterable[str]) -> None:
+        self.shape, outline = shape, shape.outline
+        self._models, self._watched = outline.models, outline.watched
+        self._paths = sorted(filter(shape.may_change, indexed))
+        columns = outline.watched_columns.union(*self._watched.aliases.values())
+        column = core_schema.typed_dict_field(core_schema.any_schema(), required=False)
+        self._parser = (
+            SchemaValidator(core_schema.typed_dict_schema(dict.fromkeys(columns, column))) if columns else None
+        )
+        """Gives the columns that need a check, and spends little time on the others."""
+        names = {name for path in self._paths for name in path.split(".")}
+        self._tries_text = outline.watches_models and names.isdisjoint(outline.computed())
+        # An index has None for a field that a record lacks, so no other default of that field is harmless.
+        harmless = {name: each for name, each in outline.defaults().items() if each is None or name not in names}
+        self._defaults = [(to_text(name) + b":", b"," + to_text({name: harmless[name]})[1:-1]) for name in harmless]
+
+    def record(self, stored: bytes) -> R:
+        """The record of a stored row. Its ValueError names the field and the way out, but no value."""
+        record = self.shape.read(text := fields_json(stored))
+        if self._parser is not None and not (self._tries_text and self._adds_only_defaults(record, text)):
+            self._check_columns(record, self._parser.validate_json(text), stored)
+        return record
+
+    def _check_columns(self, record: R, columns: dict[str, Any], stored: bytes) -> None:
+        if self._watched.holders or not self._watched.defaults.keys() <= columns.keys():
+            for gap in model_gaps(self._models, self._watched, record, columns, ()):
+                self._refuse(gap, record, Row.decode(stored) or NOTHING)
+        for path in self._paths:
+            if type(value := columns.get(path)) is not str or value != getattr(record, path):  # text sorts as it is
+                self.must_sort_as_read(record, Row(columns, sort_of(stored)), self._paths)
+                return
+
+    def _adds_only_defaults(self, record: R, text: bytes) -> bool:
+        """A quicker proof than the check of each field: but for constant defaults, the class writes the same text."""
+        written = self.shape.text(record)
+        if written != text:
+            for name, member in self._defaults:
+                if name not in text:
+                    written = written.replace(member, b"")
+        return written == text
+
+    def reshaped(self, given: Row) -> R:
+        """The record for the fields that a rewrite's function has returned. Factories may make its values."""
+        record = self.shape.read(to_text(given.fields))
+        for gap in model_gaps(self._models, self._watched, record, given.fields, ()):
+            if gap.alias:
+                self._refuse(gap, record, given)
+        return record
+
+    def _refuse(self, gap: Gap, record: R, row: Row) -> None:
+        if gap.is_made_up(members(row.fields), members(self.shape.dump(record))):
+            field = self.shape.spelt(gap.path)
+            msg = (
+                f"it has {gap.alias!r} in place of {field!r}, and tables read no aliases. Rename it with rewrite"
+                if gap.alias
+                else f"it lacks {field!r}, and {self.shape.name} would make a value up. Give the field a constant"
+                " default, such as None, or store its values with rewrite before you call prepare"
+            )
+            raise InventionError(msg)
+
+    def must_sort_as_read(self, record: R, row: Row, paths: Iterable[str]) -> None:
+        """Refuse a record that a lookup of its own values would not find."""
+        if path := self.misread(record, row, paths):
+            msg = f"{self.shape.name} reads another {path!r} than its index has. Call prepare, or rewrite the table"
+            raise ValueError(msg)
+
+    def misread(self, record: R, row: Row, paths: Iterable[str]) -> str | None:
+        """The first of these fields whose sort key in the row is not that of the record's value."""
+        for path in paths:
+            value = value_at(record, path)
+            try:
+                is_right = row.sorts_as(path, value) or sort_key(value) == row.sort_key(path)
+            except TypeError as error:  # such as a URL, which sorts as its text
+                pass_on(error)
+                is_right = Row(self.shape.dump(record), {}).at(path) == row.at(path)
+            except ValueError as error:  # no index takes it
+                pass_on(error)
+                is_right = True
+            if not is_right:
+                return path
+        return None
+
+    def misread_row(self, row: Row, paths: Iterable[str]) -> str | None:
+        """Like `misread`, for the record that pydantic makes of a row. None if it makes none."""
+        try:
+            record = self.shape.read(to_text(row.fields))
+        except ValueError as error:
+            pass_on(error)
+            return None
+        return self.misread(record, row, paths)

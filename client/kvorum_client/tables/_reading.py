@@ -1,0 +1,67 @@
+"""Makes records of what a call has fetched, and checks each entry of an index against its record."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client.tables._errors import UnreadableRecordError
+from kvorum_client.tables._order import sort_key
+from kvorum_client.tables._pages import Page
+from kvorum_client.tables._rows import Row
+from kvorum_client.tables._values import value_at
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client.tables._checks import Checks
+    from kvorum_client.tables._stored import Place, Spec
+
+type Found = tuple[bytes, bytes, bytes | None]
+"""The entry that has led to a record, the record's packed key, and its stored value."""
+
+
+class Reading[R]:
+    """The records of one call."""
+
+    def __init__(self, checks: Checks[R], place: Place, through: Spec | None) -> None:
+        self._checks, self._place, self._through = checks, place, through
+        self._stem = place.prefix + through.name if through else b""
+
+    def page(self, found: Iterable[Found], cursor: str | None = None, *, skips: bool = False) -> Page[R]:
+        """The records that exist. With ``skips``, the page lists the unreadable ones."""
+        records, errors = list[R](), list[UnreadableRecordError]()
+        for entry, key, stored in found:
+            if stored is None:
+                continue
+            try:
+                record = self._checks.record(stored)
+                if self._through is None or self._has_entry(self._through, record, entry, key, stored):
+                    records.append(record)
+            except ValueError as error:
+                pass_on(error)
+                if not self._is_orphan(entry, key, stored):
+                    errors.append(self._place.unreadable(key, error))
+        if errors and not skips:
+            raise errors[0]
+        return Page(records, cursor, tuple(errors))
+
+    def _has_entry(self, index: Spec, record: R, entry: bytes, key: bytes, stored: bytes) -> bool:
+        """Whether the values that the class has read are those of the entry. The stored ones decide if they differ."""
+        try:
+            own = self._stem + b"".join([sort_key(value_at(record, path)) for path in index.fields])
+        except (TypeError, ValueError) as error:  # such as a URL, which sorts as its text
+            pass_on(error)
+        else:
+            if entry in (own + key, own):
+                return True
+        if (row := Row.decode(stored)) is None or not self._place.owns(index, entry, key, row):
+            return False
+        self._checks.must_sort_as_read(record, row, index.fields)
+        return True
+
+    def _is_orphan(self, entry: bytes, key: bytes, stored: bytes) -> bool:
+        """Whether an entry has led to a record with other values. A damaged record may have any."""
+        if self._through is None or (row := Row.decode(stored)) is None:
+            return False
+        return not self._place.owns(self._through, entry, key, row)

@@ -1,0 +1,106 @@
+"""What a table needs of its class. This is the way into the modules that import pydantic, which is an extra."""
+
+from __future__ import annotations
+
+import copy
+from typing import TYPE_CHECKING, Any
+from uuid import UUID
+
+from pydantic import VERSION
+
+from kvorum_client.tables._checks import Checks
+from kvorum_client.tables._columns import Columns
+from kvorum_client.tables._json import shown
+from kvorum_client.tables._lookups import Lookup
+from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, kind_of
+from kvorum_client.tables._reading import Reading
+from kvorum_client.tables._rows import Row
+from kvorum_client.tables._shape import Shape
+from kvorum_client.tables._stored import Spec
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from kvorum_client.tables._stored import Definition, Place
+
+if tuple(map(int, VERSION.split(".")[:2])) < (2, 12):
+    _TOO_OLD = f"found {VERSION}"
+    raise ImportError(_TOO_OLD)
+
+
+class Records[R]:
+    """The class of a table's records, with its key and the indexes that the program defines."""
+
+    def __init__(self, cls: type[R], key: str) -> None:
+        self.shape, self.key = Shape(cls), key
+        self._keys = Lookup(self.shape, key)
+        if "." in key or not self._keys.kinds <= {None, *map(kind_of, (str, int, UUID))}:
+            msg = f"the key must be a field of the record itself that holds a str, an int or a UUID; {key!r} is not"
+            raise TypeError(msg)
+        self.specs: dict[bytes, Spec] = {}
+        self._checks: dict[frozenset[str], Checks[R]] = {}
+
+    def define(self, fields: tuple[str, ...], *, unique: bool) -> tuple[Spec, list[Lookup]]:
+        """Add an index."""
+        lookups = [Lookup(self.shape, path) for path in fields]
+        spec = Spec(fields, unique, [default for path in fields for default in self.shape.paths.defaults(path)])
+        self.specs[spec.name] = spec
+        return spec, lookups
+
+    def packed(self, key: object) -> bytes:
+        """The key of a record as it is stored."""
+        if not isinstance(key, str | int | UUID) or isinstance(key, bool):
+            msg = f"the key of a record is a str, an int or a UUID, not {type(key).__name__}"
+            raise TypeError(msg)
+        self._keys.bound(key)
+        if len(packed := pack((key,))) > SORT_KEY_BYTES_MAX:
+            msg = f"the key of a record may take {SORT_KEY_BYTES_MAX:,} bytes, not {len(packed):,}"
+            raise ValueError(msg)
+        return packed
+
+    def spellings(self, key: object) -> list[bytes]:
+        """A key as it is, and as its field would convert it. The first may be that of a record of an older class."""
+        packed, held = self.packed(key), self._keys.converted(key)
+        return [packed] if held == key else [packed, self.packed(held)]
+
+    def checks(self, stored: Iterable[Spec] = ()) -> Checks[R]:
+        """What a read checks. Of the stored indexes, the filled ones count that the program defines."""
+        own = [spec.fields for spec in stored if spec.filled and spec.name in self.specs]
+        if (fields := frozenset([self.key]).union(*own)) not in self._checks:
+            self._checks[fields] = Checks(self.shape, fields)
+        return self._checks[fields]
+
+    def reading(self, place: Place, defined: bytes | None, through: Spec | None = None) -> Reading[R]:
+        """For a call that has fetched the definition, and records by their keys or ``through`` an index."""
+        return Reading(self.checks(place.defined(defined, through).indexes.values()), place, through)
+
+    def columns(self, definition: Definition, record: R, row: Row) -> Columns[R]:
+        """For a call that stores what `Shape.row` has given."""
+        return Columns(self.checks(definition.indexes.values()), definition, record, row)
+
+    def updated(self, record: R, change: Callable[[R], R]) -> R:
+        """What the function of an update makes of a record."""
+        key, changed = getattr(record, self.key), change(record)
+        if type(changed) is not type(record):
+            msg = f"change must return the {self.shape.name} to store, not {type(changed).__name__}"
+            raise TypeError(msg)
+        if getattr(changed, self.key) != key:
+            msg = f"an update cannot change a key, as that of the record {key!r}"
+            raise ValueError(msg)
+        return changed
+
+    def rewritten(
+        self, change: Callable[[dict[str, Any]], object], definition: Definition, key: bytes, old: Row
+    ) -> Row:
+        """What the function of a rewrite makes of a row."""
+        if not isinstance(fields := change(copy.deepcopy(old.fields)), dict):
+            msg = f"change must return the fields as a dict, not {type(fields).__name__}"
+            raise TypeError(msg)
+        given = Row(shown(fields), {})
+        given.sort.update((path, each) for path, each in old.sort.items() if given.at(path) == old.at(path))
+        record, row = self.shape.row(self.checks().reshaped(given))
+        if self.packed(getattr(record, self.key)) != key:
+            msg = f"a rewrite cannot change a key, as that of the record {unpack(key)[0]!r}"
+            raise ValueError(msg)
+        return self.columns(definition, record, row).rewritten(given)
