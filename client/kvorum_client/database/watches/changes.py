@@ -6,13 +6,14 @@ import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client._calls.read_ahead import NO_CHANGE, Backlog
+from kvorum_client._calls.read_ahead import NO_CHANGE, PAUSE_S_MIN, Backlog
+from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.connection import look_at
 from kvorum_client.database.values.codecs import decode_listed
 from kvorum_client.database.values.given import timeout_of
 from kvorum_client.database.watches.cleared_keys import watch_keys
 from kvorum_client.errors import HistoryGoneError, TransactionTooOldError
-from kvorum_client.results import WatchEvent
+from kvorum_client.results import WatchEvent, WatchRange
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -58,12 +59,13 @@ def change_of(event: Any, space: Subspace, codec: Codec) -> Change:
     return Change(key, value, expired=bool(event.expired))
 
 
-class _Present:
+class _Pages:
     """The pairs of a range at one version, page by page."""
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes) -> None:
+        self._client = client
         self._transaction = client.transaction()
-        self._begin, self._end = begin, end
+        self._range = self._begin, self._end = begin, end
         self._limit = 16
         self._pairs: list[KeyValue] = []
 
@@ -90,10 +92,35 @@ class _Present:
         del self._pairs[:-1]
         return (events[:-1], None) if self._begin < self._end else (events, version)
 
+    def _move_to(self, version: int) -> None:
+        history, self._transaction = self.history, self._client.transaction()
+        self._transaction.set_read_version(version)
+        self._transaction.history = history
 
-class _WatchedPresent(_Present):
+
+class _Present(_Pages):
+    """The same for a mirror. Changes come between the pages of a long read, so that its version stays a young one."""
+
+    _moved_at: float | None = None
+
+    async def read_page(self) -> tuple[list[WatchEvent], int | None]:
+        """Apply the events in order. After the last batch, the pairs are those of its version."""
+        clock = asyncio.get_running_loop().time
+        self._moved_at = self._moved_at or clock()
+        events, last = await super().read_page()
+        if last is not None or clock() < self._moved_at + PAUSE_S_MIN:
+            return events, last
+        version, loaded = await self._transaction.get_read_version(), WatchRange(self._range[0], self._begin)
+        reply = await self._client.caller.call("watch", watch_request([loaded], version, 0, history=self.history))
+        self._move_to(max(reply.resume_version, version))
+        if not reply.has_more:
+            self._moved_at = clock()
+        return [*events, WatchEvent(version, "set", "", *self._pairs.pop()), *reply.events], None
+
+
+class _WatchedPresent(_Pages):
     """
-    The same, with a watch from the first page on.
+    The pairs at one version, with a watch from the first page on.
 
     The pairs are equal at all versions before the watch's first change. So the pages of a slow reader move on to a
     later version when theirs has left the history.
@@ -101,8 +128,6 @@ class _WatchedPresent(_Present):
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes) -> None:
         super().__init__(client, begin, end)
-        self._client = client
-        self._range = begin, end
         self._version = 0
         self._closed = False
         self.watch: Watch | None = None
@@ -124,8 +149,7 @@ class _WatchedPresent(_Present):
                 if later <= self._version and not self._closed:
                     raise
             self._version = later
-            self._transaction = self._client.transaction()
-            self._transaction.set_read_version(later)
+            self._move_to(later)
         return [], None
 
     async def _read_first(self) -> tuple[list[WatchEvent], int | None]:
@@ -186,7 +210,7 @@ class AsyncChanges:
         None until the watch has started. With ``initial``, None until the last existing key was yielded.
         """
         version = self._backlog.position[0]
-        if not isinstance(self._source, _Present):
+        if not isinstance(self._source, _Pages):
             self._source.remember(version)
         return version
 
@@ -197,7 +221,7 @@ class AsyncChanges:
         return 0 if version is None else count
 
     async def __aenter__(self) -> Self:
-        if not isinstance(self._source, _Present):
+        if not isinstance(self._source, _Pages):
             await self._source.__aenter__()
         elif not self._backlog.entries and not self._closed:
             await self._receive(self._source, None)
@@ -248,7 +272,7 @@ class AsyncChanges:
             self._reading = None
         end = None if wait_s is None else began + wait_s
         while not self._backlog.entries and not self._closed:
-            if not isinstance(self._source, _Present):
+            if not isinstance(self._source, _Pages):
                 return await self._source.ahead.fill(end)
             await self._receive(self._source, None if end is None else end - asyncio.get_running_loop().time())
         return bool(self._backlog.entries)

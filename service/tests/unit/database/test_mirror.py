@@ -17,10 +17,11 @@ import pytest
 
 import kvorum
 from kvorum_client._transactions.transaction import Transaction
-from kvorum_client.database.watches import mirror_feed, mirror_snapshot
+from kvorum_client.database.watches import changes, mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
 from tests.support.waiting import eventually, until
 from tests.unit.database.simulation import simulated
+from tests.unit.database.test_commits import RETENTION_S, short_retention  # noqa: F401 - a fixture
 
 
 @pytest.fixture
@@ -635,3 +636,29 @@ def test_copy_of_a_snapshot_reads_like_the_original(db, duplicate):
     twin = duplicate(snapshot)
 
     assert (twin["list"], twin.get("absent"), twin.version) == ([1], None, snapshot.version)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("short_retention")
+@simulated
+async def test_load_may_outlast_the_history(site, monkeypatch):
+    """Keys change on both sides of the loaded part, and at its edge."""
+    db, chance, read = site.connect("writer"), random.Random(1), Transaction._read
+    await db.set_many({("m", number): 0 for number in range(50)})
+    reader = site.connect("reader")
+
+    async def slowly(self, method, *arguments):
+        reply = await read(self, method, *arguments)
+        if self.caller is reader.client.caller and reply.has_more:
+            await db.set_many({("m", chance.randrange(55)): chance.random() for _ in range(5)})
+            await db.delete_many([("m", chance.randrange(55)), db.space.unpack(reply.key_values[-1].key)])
+            await asyncio.sleep(RETENTION_S / 3)
+        return reply
+
+    monkeypatch.setattr(changes, "PAGE_PAIRS", 3)
+    monkeypatch.setattr(Transaction, "_read", slowly)
+    began = site.world.now()
+    async with reader.mirror("m") as mirror:
+        assert site.world.now() - began > 3 * RETENTION_S
+        await mirror.refresh()
+        assert [*mirror.items()] == [pair async for pair in db.items("m")]
