@@ -371,7 +371,9 @@ class WatchCalls:
             text = f"{self.endpoint} did not answer watch within {WAIT_S + SLACK_S:g} s"
             raise ReadTimeoutError(text, endpoint=self.endpoint)
         self.reply = None
-        answer = reply.result()
+        return await self._judged(reply.result())
+
+    async def _judged(self, answer: Any) -> Any:
         if not answer.success:
             raise self._refusal(answer.error_code or "INTERNAL", answer.error, answer.history)
         if self.list_clears is not None and self.needs_listing(answer):

@@ -175,11 +175,11 @@ class AsyncSubscription:
     async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
         after, handled = await self._db.client.run(self._stored_position)
         reader = CommitReader(self._db.client, *self._watched, after, f"subscription {self._name!r}")
-        self._splits = bool(handled or (after and after.partly))
+        self._splits = False
         try:
             while True:
-                is_loaded = reader.position is not None and not reader.position.unloaded and not handled
-                await on_loop(self._stop.wait(IDLE_S if is_loaded else None, functools.partial(_read_changes, reader)))
+                wait_s = IDLE_S if reader.is_loaded and not handled else None
+                await on_loop(self._stop.wait(wait_s, functools.partial(_read_changes, reader)))
                 if self._stop.is_set:
                     return
                 if reader.steps and reader.steps[0].starts_over:
@@ -204,22 +204,34 @@ class AsyncSubscription:
         batch = deque(_take(steps, self._batch, splits=self._splits))
         while batch:
             taken = _take(batch, self._fitting, splits=self._splits)
-            changes = [change_of(event, self._db.space, self._db.codec) for step in taken for event in step.events]
-            is_one_commit = not self._splits and not taken[0].is_page and len(changes) == len(taken[0].events)
-            is_patient = len(changes) <= 1 or (is_one_commit and len(changes) < self._hopeless)
-            try:
-                await self._handle(lock, handler, changes, taken[-1].position, math.inf if is_patient else TRIES)
-            except (TooLargeError, TransactionTooOldError, ConflictError, _KeepsFailingError) as problem:
-                if len(changes) <= 1:
-                    raise
-                if isinstance(problem, ConflictError) and is_one_commit:
-                    self._hopeless = len(changes)
-                self._fitting, self._splits = len(changes) // 2, self._splits or is_one_commit
+            if not await self._try(lock, handler, taken):
                 batch.extendleft(reversed(taken))
-            else:
-                if len(changes) >= self._hopeless:
-                    self._hopeless = math.inf
-                self._fitting, self._splits = min(self._fitting * GROWTH, self._batch), bool(taken[-1].position.partly)
+
+    async def _try(self, lock: AsyncLock, handler: _Handler, steps: list[Step]) -> bool:
+        """Handle steps in one transaction; False if they have proved too much, so that the next one takes half."""
+        changes = [change_of(event, self._db.space, self._db.codec) for step in steps for event in step.events]
+        count, position, is_commit = len(changes), steps[-1].position, self._is_one_commit(steps)
+        is_patient = count <= 1 or (is_commit and count < self._hopeless)
+        try:
+            await self._handle(lock, handler, changes, position, math.inf if is_patient else TRIES)
+        except (TooLargeError, TransactionTooOldError, ConflictError, _KeepsFailingError) as problem:
+            if count <= 1:
+                raise
+            self._shrink(count, problem, is_commit=is_commit)
+            return False
+        if count >= self._hopeless:
+            self._hopeless = math.inf
+        self._fitting, self._splits = min(self._fitting * GROWTH, self._batch), bool(position.partly)
+        return True
+
+    def _is_one_commit(self, steps: list[Step]) -> bool:
+        return not (self._splits or steps[0].is_page or any(step.events for step in steps[1:]))
+
+    def _shrink(self, count: int, problem: Exception, *, is_commit: bool) -> None:
+        self._fitting = count // 2
+        self._splits |= is_commit
+        if is_commit and isinstance(problem, ConflictError):
+            self._hopeless = count
 
     async def _handle(
         self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: Position, tries: float = math.inf

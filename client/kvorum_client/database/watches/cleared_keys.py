@@ -70,19 +70,28 @@ async def list_clears(caller: Caller, begin: bytes, end: bytes, reply: Any, afte
 
 async def _list(caller: Caller, commit: list[Any], begin: bytes, end: bytes) -> tuple[list[Any], bytes]:
     """One event for each key from ``begin`` on, in the order of the keys; and where they were cut, if they were."""
-    version, size = commit[0].version, 0
-    own = {event.key: event for event in commit if event.type != "clear" and event.key >= begin}
-    deleted: dict[bytes, Any] = {}
-    for clear in (event for event in commit if event.type == "clear"):
+    clears = [event for event in commit if event.type == "clear"]
+    if (found := await _deleted(caller, clears, begin, end)) is None:
+        return commit, b""
+    keys, rest = found
+    events = {key: WatchEvent(commit[0].version, "delete", "", key) for key in keys}
+    events |= {event.key: event for event in commit if event.type != "clear" and begin <= event.key < (rest or end)}
+    return [*map(events.get, sorted(events))], rest
+
+
+async def _deleted(caller: Caller, clears: list[Any], begin: bytes, end: bytes) -> tuple[list[bytes], bytes] | None:
+    """The keys that one commit's clears have deleted, and where they were cut; None if the node cannot tell."""
+    keys, size = list[bytes](), 0
+    for clear in clears:
         begin, stop = max(begin, clear.key), min(end, clear.value or end)
         while begin < stop:
-            if len(deleted) >= PART_KEYS or size >= PART_BYTES:
-                return [event for key, event in sorted((deleted | own).items()) if key < begin], begin
+            if len(keys) >= PART_KEYS or size >= PART_BYTES:
+                return keys, begin
             # Safety: a plain read misses expired keys, whose own deletes will now never come.
-            fields = {"begin_key": begin, "end_key": stop, "read_version": version - 1, "with_expired": True}
+            fields = {"begin_key": begin, "end_key": stop, "read_version": clear.version - 1, "with_expired": True}
             page = await caller.call("getKeys", fields)
             if not page.with_expired:
-                return commit, b""
-            deleted |= {key: WatchEvent(version, "delete", "", key) for key in page.keys}
+                return None
+            keys += page.keys
             begin, size = page.next_key if page.has_more else stop, size + sum(map(len, page.keys))
-    return [event for _, event in sorted((deleted | own).items())], b""
+    return keys, b""

@@ -69,6 +69,11 @@ class CommitReader:
         self._page_pairs = PAGE_PAIRS
         self._watch: Watch | None = None
 
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the last page was read."""
+        return self.position is not None and not self.position.unloaded
+
     async def read(self) -> None:
         """Wait until there is a step, through any outage."""
         outage = Outage(self._client, "%s waits: %s", self._name)

@@ -10,58 +10,19 @@ import random
 import pytest
 
 import kvorum
-from kvorum.consensus.base.settings import ConsensusSettings, RetentionSettings
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client.database.watches import commit_reader
 from kvorum_client.database.watches.commit_position import Position, position_text, read_position
+from tests.unit.database.copies import RETENTION_S, Copy, fill, short_retention  # noqa: F401 - a fixture
 from tests.unit.database.simulation import simulated
 
 pytestmark = pytest.mark.slow
 briefly_retained = pytest.mark.usefixtures("short_retention")
-RETENTION_S = 3
-
-
-@pytest.fixture
-def short_retention(monkeypatch):
-    settings = functools.partial(ConsensusSettings, retention=RetentionSettings(retention_s=RETENTION_S))
-    monkeypatch.setattr("kvorum_sim.process.ConsensusSettings", settings)
 
 
 @pytest.fixture(autouse=True)
 def small_pages(monkeypatch):
     monkeypatch.setattr(commit_reader, "PAGE_PAIRS", 4)
-
-
-class Copy:
-    """What a program keeps of the keys below "k"."""
-
-    def __init__(self):
-        self.pairs, self.position, self.starts = {}, None, 0
-
-    def feed(self, db):
-        return db.commits("k", after=self.position)
-
-    async def step(self, feed):
-        commit = await feed.next(timeout=60)
-        if commit.starts_over:
-            self.pairs, self.starts = {}, self.starts + 1
-        for change in commit.changes:
-            assert not change.cleared
-            self.pairs[change.key] = change.value
-        self.pairs = {key: value for key, value in self.pairs.items() if value is not None}
-        self.position = commit.position
-        return commit
-
-    async def catch_up(self, db, feed):
-        """Read up to a new write, and compare."""
-        await db.set(("k", "mark"), mark := self.pairs.get(("k", "mark"), 0) + 1)
-        while (await self.step(feed)).loading or self.pairs.get(("k", "mark")) != mark:
-            pass
-        assert self.pairs == {key: value async for key, value in db.items("k")}
-
-
-async def fill(db, count):
-    await db.set_many({("k", number): number for number in range(count)})
 
 
 async def next_changes(feed):

@@ -13,8 +13,8 @@ from kvorum.statemachine.commits import clearing
 from kvorum.statemachine.expiry import expiry
 from kvorum.thrift.adapter import batches
 from kvorum_client.database.watches import cleared_keys, commit_reader
+from tests.unit.database.copies import Copy, fill
 from tests.unit.database.simulation import simulated
-from tests.unit.database.test_commits import Copy, fill
 
 pytestmark = pytest.mark.slow
 PART = 10

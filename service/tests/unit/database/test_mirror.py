@@ -20,8 +20,8 @@ from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database.watches import changes, mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
 from tests.support.waiting import eventually, until
+from tests.unit.database.copies import RETENTION_S, short_retention  # noqa: F401 - a fixture
 from tests.unit.database.simulation import simulated
-from tests.unit.database.test_commits import RETENTION_S, short_retention  # noqa: F401 - a fixture
 
 
 @pytest.fixture

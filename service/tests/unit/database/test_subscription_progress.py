@@ -9,8 +9,8 @@ import pytest
 
 import kvorum
 from kvorum_client.database.watches import commit_reader
+from tests.unit.database.copies import RETENTION_S, fill, short_retention  # noqa: F401 - a fixture
 from tests.unit.database.simulation import simulated
-from tests.unit.database.test_commits import RETENTION_S, fill, short_retention  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.slow
 
