@@ -28,6 +28,7 @@ from kvorum.core.operations import (
 from kvorum.statemachine.expiry.expiry import SLICE_ROWS, unbound
 from kvorum_client.tuples import pack
 from kvorum_sim.linearizability import Outcome
+from kvorum_sim.model_backlog import Backlog
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
 
 _OPERATION_AT = HEADER_BYTES + TAG_BYTES
 _FENCED = (0, False)
+_CONDITIONS = (MutationKind.IF_ABSENT, MutationKind.IF_EQUAL)
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,6 +111,7 @@ class Reference:
         self._is_dated = False
         """Whether the cluster version is one at which the clock has a wall time."""
         self._deadlines: dict[bytes, tuple[int, Index]] = {}
+        self.backlog = Backlog(self._changed)
         for index, entry in sorted(records.items()):
             self._time_ms = entry.time_ms
             if entry.kind == EntryKind.COMMAND:
@@ -128,6 +131,8 @@ class Reference:
             version, done = known = self._outcomes[identity]
             self.excluded += known == _FENCED
             self.retries += known != _FENCED
+        elif self._waits(index, record):
+            version, done = index, False
         else:
             version, done = index, self._do(index, record)
             if identity is not None:
@@ -135,6 +140,28 @@ class Reference:
         self.applied[index] = done
         if done:
             self.effect[index] = version
+
+    def _waits(self, index: Index, record: bytes) -> bool:
+        """Whether it is a commit that relies on a key whose deletion lags. No session keeps that refusal."""
+        commit = decode_operation(record, _OPERATION_AT)
+        if not isinstance(commit, AtomicCommit):
+            return False
+        ranges = commit.conflict_ranges
+        read = [key for wanted in ranges for key in self._versions if wanted.begin <= key < wanted.end]
+        return any(map(self.backlog.is_unsettled, (*read, *commit.conflict_keys, *self._relied_on(index, commit))))
+
+    def _relied_on(self, index: Index, commit: AtomicCommit) -> list[bytes]:
+        """The keys at which its operations look, unless it writes nothing."""
+        looked_at, writes = [], False
+        for mutation in commit.mutations:
+            kind, operand, _ = _unbound(mutation)
+            expected = operand if kind == MutationKind.IF_EQUAL else None
+            if kind in _CONDITIONS and self.value_at(mutation.key, index) != expected:
+                return []
+            if kind in LOOKUP_KINDS and kind != MutationKind.REMOVE:
+                looked_at.append(mutation.key)
+            writes |= kind not in (*_CONDITIONS, MutationKind.EXPIRE)
+        return looked_at if writes else []
 
     def _do(self, index: Index, record: bytes) -> bool:
         operation = decode_operation(record, _OPERATION_AT)
@@ -194,7 +221,12 @@ class Reference:
         rows.append((index, value))
 
     def _is_timed(self, key: bytes) -> bool:
-        return key in self._deadlines and self._deadlines[key][1] == self._changed(key)
+        written = self._changed(key)
+        return key in self._deadlines and self._deadlines[key][1] == written and not self.backlog.hides(key, written)
+
+    def _writes_anyway(self, kind: int, key: bytes) -> bool:
+        """Whether an operation writes although its answer is 0."""
+        return kind == MutationKind.INCREMENT or (kind == MutationKind.REMOVE and self.backlog.is_unsettled(key))
 
     def _look_up(self, index: Index, key: bytes, operations: list[tuple[int, bytes, Binding]]) -> None:
         """Follow the contract (3.5), for keys without a lease and counters far from their limits."""
@@ -212,7 +244,7 @@ class Reference:
                 self._bind(self._changed(key), key, binding)
             elif was_timed:
                 del self._deadlines[key]
-        elif answer or kind == MutationKind.INCREMENT:
+        elif answer or self._writes_anyway(kind, key):
             self._write(index, key, None if kind == MutationKind.REMOVE else value)
             if found is not None and kind in (MutationKind.INCREMENT, MutationKind.SET_KEEP_TTL):
                 if was_timed:
@@ -257,7 +289,7 @@ class Reference:
         due = sorted(
             (deadline, key, at) for key, (deadline, at) in self._deadlines.items() if deadline <= self._clock_ms
         )
-        for _, key, bound_at in due:
+        for _, key, bound_at in self.backlog.take(index, due):
             del self._deadlines[key]
             if self._end(index, key, bound_at):
                 self.ended.keys[bound_at] = index
@@ -275,7 +307,8 @@ class Reference:
         """Value of a key at a version."""
         rows = self._versions.get(key, [])
         position = bisect_right(rows, version, key=lambda row: row[0])
-        return rows[position - 1][1] if position else None
+        written, value = rows[position - 1] if position else (0, None)
+        return None if self.backlog.hides(key, written, version) else value
 
     def changes(self, begin: bytes, end: bytes, after: Index, upto: Index) -> list[tuple[Index, bytes, bytes | None]]:
         """Version, key and value of all changes in a range, after one version and up to another."""

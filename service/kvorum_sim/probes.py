@@ -61,6 +61,7 @@ class _OfPrograms:
     LOST_BUT_COMMITTED: Final = "lock lost while a commit that took effect was under way"
     KEY_RAN_OUT: Final = "key ran out during an outage"
     WATCH_OUTLASTED: Final = "watch went on after all nodes were down"
+    FEED_IN_BACKLOG: Final = "feed held an expired key during a backlog"
     WRONG_LEADER: Final = "outage of a leader with a wrong wall clock"
     WRONG_FOLLOWER: Final = "outage while a follower's wall clock is wrong"
     CLOCK_AHEAD: Final = "outage while a wall clock is ahead"

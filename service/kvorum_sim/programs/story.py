@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import GrantLease
+from kvorum.statemachine.expiry import expiry
 from kvorum_client.database.locks import aio
 from kvorum_sim import nemesis
 from kvorum_sim.linearizability import Outcome
@@ -16,6 +17,7 @@ from kvorum_sim.model import Reference
 from kvorum_sim.probes import Probe
 from kvorum_sim.programs.copies import Copies
 from kvorum_sim.programs.counters import Counters
+from kvorum_sim.programs.guests import DUE_KEYS_MAX, Guests
 from kvorum_sim.programs.holders import Holders
 from kvorum_sim.programs.sessions import ENDED_S, Sessions
 from kvorum_sim.programs.tasks import TaskWorkers
@@ -30,12 +32,14 @@ if TYPE_CHECKING:
 
 OF_TASKS: Final = "killed worker"
 """A history with this fault has tasks instead of a queue."""
+BACKLOG: Final = "backlog"
+"""A history with this fault deletes expired keys slowly, and has `Guests`."""
 OUTAGES: Final = ("downtime", "lost majority", "frozen cluster", "slow syncs")
-KINDS: Final = (*OUTAGES, "revoked lease", OF_TASKS)
+KINDS: Final = (*OUTAGES, "revoked lease", OF_TASKS, BACKLOG)
 """The faults that only these histories have."""
 BORROWED: Final = ("crash", "pause", "partition", "transfer", "client cut", "client reset", "torn reply")
 """Faults of `nemesis` that they have too, beside ``clock jump``."""
-MEANWHILE: Final = ("revoked lease", "clock jump", OF_TASKS)
+MEANWHILE: Final = ("revoked lease", "clock jump", OF_TASKS, BACKLOG)
 
 ROUNDS: Final = 2
 """How often each other kind of fault happens."""
@@ -58,6 +62,7 @@ class Story:
         self._counters = Counters(world)
         revoking = "revoked lease" in kinds
         self._workers = TaskWorkers(world, revoking=revoking) if OF_TASKS in kinds else Workers(world)
+        self._guests = [Guests(world)] if BACKLOG in kinds else []
         self._outages: list[tuple[float, float]] = []
         self._calm_since = 0.0
         self._striking = True
@@ -70,9 +75,15 @@ class Story:
         }
         if isinstance(self._workers, TaskWorkers):
             self._strikes[OF_TASKS] = self._workers.strike
+        for guests in self._guests:
+            self._strikes[BACKLOG] = guests.strike
 
     async def play(self) -> str:
         """Play and check everything; returns why the history is inconclusive, or an empty string."""
+        with patch.object(expiry, "DUE_KEYS_MAX", DUE_KEYS_MAX if self._guests else expiry.DUE_KEYS_MAX):
+            return await self._play()
+
+    async def _play(self) -> str:
         world = self._world
         world.start_all()
         await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
@@ -81,7 +92,7 @@ class Story:
             patch.object(aio, "holder_name", lambda: "a simulated program"),
             patch.object(logging.getLogger("kvorum"), "handle", lambda _: None),  # a failed task would undo `disabled`
         ):
-            programs = self._holders, self._sessions, self._copies, self._counters, self._workers
+            programs = self._holders, self._sessions, self._copies, self._counters, self._workers, *self._guests
             await asyncio.gather(*(each.run() for each in programs), self._direct())
         await world.until(world.converged, within_s=ENDED_S, what="all nodes to agree")
         world.check_equal_states()
@@ -91,7 +102,8 @@ class Story:
         self._sessions.judge(reference)
         self._copies.judge(reference)
         self._counters.judge(reference)
-        self._workers.judge(reference)
+        for program in (self._workers, *self._guests):
+            program.judge(reference)
         missing = [kind for kind in self._kinds if not world.faults[kind]]
         return f"not all planned faults took effect: {', '.join(missing)}" if missing else ""
 
@@ -99,6 +111,8 @@ class Story:
         world = self._world
         await asyncio.gather(self._in_turn(), *(self._meanwhile(kind) for kind in self._kinds if kind in MEANWHILE))
         self._sessions.stopping = self._counters.stopping = True
+        for guests in self._guests:
+            guests.stopping = True
         await asyncio.gather(self._holders.finish(), self._workers.finish())
 
         def ended() -> bool:
@@ -108,7 +122,7 @@ class Story:
         ttls_ms = [lease.ttl_ms for each in world.alive for lease in each.executor.lifetimes.leases.values()]
         within_s = ENDED_S + max(ttls_ms, default=0) / 1000
         await world.until(ended, within_s=within_s, what="the end of all leases and of all keys with a time to live")
-        await self._copies.finish()
+        await asyncio.gather(self._copies.finish(), *(guests.finish() for guests in self._guests))
 
     async def _strike(self, kind: str) -> None:
         world = self._world

@@ -10,11 +10,20 @@ from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine.expiry import expiry
 from kvorum_sim.linearizability import Outcome
+from kvorum_sim.scenario import examine
+from kvorum_sim.seeded_bugs.backlogs import BUGS
 from kvorum_sim.world import Bounds, World
 from tests.support.worlds import ONE, is_ready, settled
 
 LATE_S = 2
 """The bound of docs/guarantees.md."""
+FINDINGS = {
+    "commit overtakes a deletion": (1, "a feed shows too many guests"),
+    "condition overtakes a deletion": (0, "has taken the door"),
+    "keys of one deadline deleted apart": (1, "guests without their seats"),
+    "refreshed mirror keeps expired keys": (0, "a refreshed mirror shows"),
+}
+"""Each with the seed to try first; `make teeth` tries all."""
 
 
 def timed(kind, *keys, ttl_ms=1000):
@@ -61,3 +70,13 @@ def test_key_behind_a_backlog_is_gone_for_reads_and_increments(algorithm, fault,
         world.check_equal_states()
 
     world.run(story())
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", FINDINGS)
+def test_bug_of_a_backlog_is_noticed_by_a_feed_or_a_mirror(name):
+    """Some short history shows the bug, and says what is wrong."""
+    (bug,) = (bug for bug in BUGS if bug.name == name)
+    first, finding = FINDINGS[name]
+    with bug.seeded():
+        assert any(finding in examine(seed, bug.kinds, short=True).reason for seed in range(first, first + 20))

@@ -17,8 +17,9 @@ MIXES = (
     ("downtime",),
     ("frozen cluster",),
     ("slow syncs",),
+    ("downtime", "backlog"),
 )
-SITUATIONS = ((0, MIXES[0]), (2, MIXES[1]), (2, MIXES[0]))
+SITUATIONS = ((0, MIXES[0]), (2, MIXES[1]), (2, MIXES[0]), (0, MIXES[5]))
 """Histories that meet every situation between them. Others are played only if these miss one."""
 FINDINGS = {
     "revoked waiter enters": (1, "but did not hold it"),
