@@ -83,14 +83,15 @@ class NewestValues:
         if family is None:
             return None
         current_key = family.current + key
-        if self._divided.holds(current_key):
+        if self._divided.rows and self._divided.holds(current_key):
             self.missed.append(current_key)
         version = self._overlay.newest().get(current_key)
         if version is None:
             return self._stored(current_key, whole=whole)
         net = self._nets.get(version)
-        if net is not None:
-            return net[name, key]
+        return self._plain_value(version) if net is None else net[name, key]
+
+    def _plain_value(self, version: Index) -> bytes | None:
         entry = self._entries[version - self._entries[0].index]
         if entry.kind != EntryKind.COMMAND:
             return None  # the key has expired

@@ -52,7 +52,7 @@ from kvorum.core.queues import LOCKS, place_key
 from kvorum.statemachine.commits.atomic import AtomicOperations, NewestValues
 from kvorum.statemachine.commits.clearing import CommitClears
 from kvorum.statemachine.commits.conflicts import ConflictCheck
-from kvorum.statemachine.commits.lookups import Lookups
+from kvorum.statemachine.commits.lookups import Lookups, LookupsInBacklog
 from kvorum.statemachine.expiry.expiry import Binding, StagedLifetimes, unbound
 from kvorum.statemachine.expiry.overdue import NOT_YET
 from kvorum.statemachine.reads.clears import Clear
@@ -688,8 +688,9 @@ class ApplyGroup:
         if mutation.kind == MutationKind.INCREMENT_QUIET and self.cluster_version < EXACT:
             return _TOO_EARLY_FOR_EXACT
         if effect.lookups is None:
-            values = self._newest_values(effect)
-            effect.lookups = Lookups(values, self._stored_binding, effect.net, effect.bindings, self.cluster_version)
+            may_wait = self._known_lifetimes.backlog.clock_ms and self.cluster_version >= CAUSAL
+            kind = LookupsInBacklog if may_wait else Lookups
+            effect.lookups = kind(self._newest_values(effect), self._stored_binding, effect.net, effect.bindings)
         self.work += OTHER_WORK
         return effect.lookups.stage(mutation, binding, effect.clears)
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.cluster_version import CAUSAL
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import INCREMENT_KINDS, UNMET, MutationKind
 from kvorum.statemachine.commits.counters import incremented
@@ -36,7 +35,6 @@ class Lookups:
         stored_binding: Callable[[bytes, bytes], Binding | None],
         net: Net,
         bindings: dict[tuple[bytes, bytes], Binding],
-        cluster_version: int,
     ) -> None:
         """
         Begin with nothing found out.
@@ -46,13 +44,11 @@ class Lookups:
             stored_binding: What an existing key, by family and name, ends with before the commit.
             net: What the commit writes; these operations add to it.
             bindings: What its keys end with, also those that it does not write; the same.
-            cluster_version: Of the commit.
         """
         self._values = values
         self._stored_binding = stored_binding
         self._net = net
         self._bindings = bindings
-        self._removes_overdue = cluster_version >= CAUSAL
         self.existed = 0
         self.numbers: list[int] = []
 
@@ -62,19 +58,18 @@ class Lookups:
         """Add the effect of one operation to the commit; or give the outcome with which that ends, writing nothing."""
         kind, family, key, operand = mutation
         at = family, key
-        if kind == MutationKind.REMOVE:
-            self._remove(at, binding, clears)
-            return None
         whole = kind in _READING_VALUES
         found = self._net[at] if at in self._net else self._values.get(family, key, clears, whole=whole)
         if kind == MutationKind.IF_ABSENT:
             return None if found is None else UNMET
         if kind == MutationKind.IF_EQUAL:
             return None if found == operand else UNMET
-        if kind == MutationKind.EXPIRE:
+        if kind in (MutationKind.REMOVE, MutationKind.EXPIRE):
             if found is not None:
                 self.existed += 1
                 self._bindings[at] = binding or ENDLESS
+                if kind == MutationKind.REMOVE:
+                    self._net[at] = None
             return None
         if kind in INCREMENT_KINDS:
             number = self._count(mutation, found)
@@ -87,17 +82,6 @@ class Lookups:
         self._bindings[at] = (binding if found is None else self._binding(at, clears)) or ENDLESS
         self._net[at] = operand
         return None
-
-    def _remove(self, at: tuple[bytes, bytes], binding: Binding | None, clears: CommitClears | None) -> None:
-        """An overdue key is deleted at once. So the commit does not rely on its absence, and need not wait."""
-        missed = self._values.missed
-        before = len(missed)
-        found = self._net[at] if at in self._net else self._values.get(*at, clears, whole=False)
-        self.existed += found is not None
-        if found is not None or (self._removes_overdue and len(missed) > before):
-            self._bindings[at] = binding or ENDLESS
-            self._net[at] = None
-        del missed[before:]
 
     def _count(self, mutation: Mutation, found: bytes | None) -> int | Refusal:
         answers = mutation.kind == MutationKind.INCREMENT
@@ -116,3 +100,19 @@ class Lookups:
         if at in self._net or (clears is not None and clears.has_written(at)):
             return None
         return self._stored_binding(*at)
+
+
+class LookupsInBacklog(Lookups):
+    """REMOVE deletes an overdue key at once. So its commit does not rely on that key's absence, and need not wait."""
+
+    def stage(
+        self, mutation: Mutation, binding: Binding | None, clears: CommitClears | None
+    ) -> Applied | Refusal | None:
+        """See `Lookups.stage`."""
+        missed = self._values.missed
+        before = len(missed)
+        outcome = super().stage(mutation, binding, clears)
+        if mutation.kind == MutationKind.REMOVE and len(missed) > before:
+            del missed[before:]
+            self._net[mutation.family, mutation.key] = None
+        return outcome
