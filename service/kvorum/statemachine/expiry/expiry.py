@@ -647,14 +647,13 @@ class StagedLifetimes:
         overdue = self._overdue_among(due)
         ended = yield from self._end_keys(ending, version, overdue)
         self._replaced += [(at + key, deadline) for (key, at), deadline in overdue.items() if (key, at) not in ended]
-        self._note_divided(due if is_divided else (), ended)
+        self._note_divided(due, ended, is_divided=is_divided)
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
 
-    def _note_divided(self, part: Sequence[tuple[bytes, bytes]], ended: set[_Ending]) -> None:
-        """``part`` has the rows that an entry has taken of a deadline, if it has left others."""
-        if part:
-            keys = [CURRENT + key for row, at in part if (key := row[DEADLINE_KEY_AT:], at) in ended]
+    def _note_divided(self, due: Sequence[tuple[bytes, bytes]], ended: set[_Ending], *, is_divided: bool) -> None:
+        if is_divided:
+            keys = [CURRENT + key for row, at in due if (key := row[DEADLINE_KEY_AT:], at) in ended]
             self.divided = self.divided.continued(keys, self._rows)
         elif self.divided.rows:
             self.divided = self.divided.finished(self._rows)
