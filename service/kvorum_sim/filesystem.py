@@ -92,6 +92,7 @@ class SimulatedFiles:
             sync_directory=self._sync_directory,
             create=self._create,
             open_to_read=self._open_to_read,
+            open_to_write=self._open_to_read,
             read=self._read,
             close=self._close,
             read_file=self._read_file,

@@ -13,7 +13,8 @@ from kvorum.cluster.place import check_place
 from kvorum.config.ports import check_ports
 from kvorum.consensus.base.applier import head_start
 from kvorum.consensus.driver.entrance import check_log_fits
-from kvorum.restore.inspection import Contents, inspect_directory
+from kvorum.core.errors import OutOfSpaceError
+from kvorum.restore.inspection import Contents, delete_unnamed_tables, inspect_directory
 from kvorum.space.sizes import sizes
 from kvorum.space.usage import Limits
 from kvorum.space.watch import SpaceWatch
@@ -26,11 +27,13 @@ from kvorum.storage.wal.system import pinned
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.config.settings import Settings
     from kvorum.core.ids import NodeId
+    from kvorum.core.ports import StorageEngine
     from kvorum.storage.data_directory import DataDirectory
 
 
@@ -77,7 +80,7 @@ class NodeFiles:
             self.sizes = sizes(settings, limits, gauge, embedded=embedded)
             self.space = SpaceWatch(limits, self.sizes, gauge, logger)
             tuning = replace(engine_tuning(settings, self.sizes, self.space), is_awaited=is_awaited)
-            self.stores = StagedStores(directory, lambda path: open_engine(engine, path, tuning))
+            self.stores = _open_stores(directory, lambda path: open_engine(engine, path, tuning))
             undo.callback(self.stores.close)
             self.executor = KvStoreExecutor(self.stores.engine)
             self._log_calls = pinned(directory.pin)
@@ -109,6 +112,14 @@ class NodeFiles:
         """Raise `DirectoryLostError` if the data directory was deleted, moved or replaced; from any thread."""
         self.directory.pin.check()
         self._log_calls.check()
+
+
+def _open_stores(directory: DataDirectory, open_store: Callable[[Path], StorageEngine]) -> StagedStores:
+    try:
+        return StagedStores(directory, open_store)
+    except OutOfSpaceError:
+        delete_unnamed_tables(directory)
+        return StagedStores(directory, open_store)
 
 
 def _staggered(segment_bytes: int, node_id: NodeId) -> int:

@@ -7,7 +7,7 @@ not name, the log deletes its void segments, and `DataDirectory.tidy` deletes th
 
 from __future__ import annotations
 
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -79,6 +79,23 @@ def inspect_log(directory: DataDirectory, *, drop_last_group: bool = False) -> t
             configurations=((installed.configuration.index, installed.members),),
         )
     return log, recovery
+
+
+def delete_unnamed_tables(directory: DataDirectory) -> None:
+    """
+    Delete what an interrupted flush or compaction has left. Call it only once the contents are accepted.
+
+    RocksDB does that too, but only after it has written a new MANIFEST, for which those tables may leave no room.
+    """
+    store = directory.store_route()
+    if (store / "CURRENT").exists():
+        with closing(open_engine(directory.engine, store, replace(COMMAND_TUNING, read_only=True))) as engine:
+            named = engine.table_sizes()
+            assert named or not applied_index_in(engine), "a store with rows names its tables"
+        for table in store.glob("*.sst"):
+            if table.stem.isdecimal() and int(table.stem) not in named:
+                with suppress(OSError):  # the start then reports the full disk
+                    table.unlink()
 
 
 def _applied_index(directory: DataDirectory) -> Index | None:

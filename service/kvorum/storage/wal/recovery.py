@@ -77,8 +77,25 @@ class Recovery:
     """Stream records of the last good group."""
     last_bounds: tuple[Index, Index, Index] = (0, 0, 0)
     """Lowest, last and highest index of the entries in them."""
+    last_place: tuple[SegmentFile, Segment, int] | None = None
+    """File, segment and offset of the last good group."""
+    last_group: bytes = b""
+    """All its bytes there."""
+    keeps_last_group: bool = False
     torn_bytes: int = 0
     notes: list[str] = field(default_factory=list)
+
+    def keep_last_group(self) -> None:
+        """The last good group is durable where it stands. So a new segment begins after it, with a head alone."""
+        assert self.last_place is not None
+        file, segment, offset = self.last_place
+        if not file.kept_end:
+            self.index.add_segment(segment)
+        file.kept_end = offset + len(self.last_group)
+        self.index.place(offset, file.kept_end, *self.last_bounds)
+        self.keeps_last_group = True
+        self.last_sequence += 1
+        self.last_head, self.last_body, self.last_bounds = self.state.head(), b"", (0, 0, 0)
 
 
 def corrupt(path: Path, offset: int, reason: str, last_resort: str = "") -> StorageFailedError:
@@ -351,6 +368,8 @@ class _Reader:
         recovery.last_head = self._state.head()
         recovery.last_body = data[records[0].offset : records[-1].end] if records else b""
         recovery.last_bounds = self._replay(file, data, group, records)
+        recovery.last_place = file, self._index.segments[-1], group.offset
+        recovery.last_group = data[group.offset : group.end]
         # It moves to a new segment, so here it counts as void.
         file.kept_end = group.offset if group.offset > FILE_HEADER_BYTES else 0
         if not file.kept_end:

@@ -174,7 +174,8 @@ class SegmentedLog:
             # A start on a full disk is tried again and again: nothing may stay open.
             writer.close()
             msg = f"cannot begin a log segment in {directory}: {error}"
-            if error.errno in _FULL and _make_room(directory, expendable_index, system):
+            smaller = _with_less_space(directory, recovery, expendable_index, system) if error.errno in _FULL else None
+            if smaller is not None:
                 return cls.open(
                     directory,
                     run_on_loop=run_on_loop,
@@ -182,6 +183,7 @@ class SegmentedLog:
                     segment_bytes=segment_bytes,
                     system=system,
                     installed=installed,
+                    recovery=smaller,
                 )
             if error.errno in _FULL:
                 no_bytes = f"it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
@@ -526,7 +528,7 @@ def _take_over(directory: Path, recovery: Recovery, writer: SegmentWriter, syste
     number = max((number for number, _ in list_segments(directory, system)), default=0) + 1
     parts = [*(recovery.last_head or recovery.state.head()), recovery.last_body]
     size = sum(map(len, parts))
-    writer.begin_segment(number, size)
+    writer.begin_segment(number, size, is_short=recovery.keeps_last_group)
     assert writer.segment is not None
     try:
         offset, end = writer.write(parts, size, recovery.state.hard_state)
@@ -550,6 +552,23 @@ def _take_over(directory: Path, recovery: Recovery, writer: SegmentWriter, syste
             with contextlib.suppress(PermissionError):  # another user's file; what lies behind its end is void anyway
                 system.truncate(file.path, file.kept_end)
     system.sync_directory(directory)
+
+
+def _with_less_space(
+    directory: Path, failed: Recovery, expendable_index: Index, system: SystemCalls
+) -> Recovery | None:
+    """What a start on a full disk tries next: first fewer segments, then no copy of the last group."""
+    if _make_room(directory, expendable_index, system):
+        return recover(directory, system)
+    if failed.keeps_last_group or (recovery := recover(directory, system)).last_place is None:
+        return None
+    file, _, offset = recovery.last_place
+    try:
+        SegmentWriter(directory, 0, 0, system).write_again(file.path, offset, recovery.last_group)
+    except OSError:  # as on a file system that copies on write; the start then reports the full disk
+        return None
+    recovery.keep_last_group()
+    return recovery
 
 
 def _make_room(directory: Path, expendable_index: Index, system: SystemCalls) -> bool:

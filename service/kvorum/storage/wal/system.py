@@ -35,6 +35,10 @@ def _open_to_read(path: Path) -> int:
     return os.open(path, os.O_RDONLY | os.O_CLOEXEC)
 
 
+def _open_to_write(path: Path) -> int:
+    return os.open(path, os.O_RDWR | os.O_CLOEXEC)
+
+
 def _read_file(path: Path) -> bytes:
     return path.read_bytes()
 
@@ -77,7 +81,7 @@ def _draw_salt() -> int:
 
 @dataclass(frozen=True, slots=True)
 class SystemCalls:
-    """Defaults are the real ones. A descriptor is whatever `create` and `open_to_read` return."""
+    """Defaults are the real ones. A descriptor is whatever `create` and the two calls that open return."""
 
     allocate: Callable[[int, int, int], None] = os.posix_fallocate if hasattr(os, "posix_fallocate") else _extend
     write: Callable[[int, Sequence[bytes | memoryview], int], int] = os.pwritev
@@ -87,6 +91,7 @@ class SystemCalls:
     create: Callable[[Path], int] = _create
     """A new file, to write; it must not exist."""
     open_to_read: Callable[[Path], int] = _open_to_read
+    open_to_write: Callable[[Path], int] = _open_to_write
     read: Callable[[int, int, int], bytes] = os.pread
     close: Callable[[int], None] = os.close
     read_file: Callable[[Path], bytes] = _read_file
@@ -141,6 +146,7 @@ def pinned(pin: Pin) -> SystemCalls:
         sync_directory=routed(sync_directory),
         create=create,
         open_to_read=routed(_open_to_read),
+        open_to_write=routed(_open_to_write),
         read_file=routed(_read_file),
         list_directory=lambda path: [path / entry.name for entry in routed(_list_directory)(path)],
         unlink=unlink,

@@ -84,15 +84,15 @@ class SegmentWriter:
         """True if the active segment holds no durable group yet, so that the next one must carry the head."""
         return self._position == FILE_HEADER_BYTES
 
-    def begin_segment(self, number: int, body_bytes: int) -> None:
+    def begin_segment(self, number: int, body_bytes: int, *, is_short: bool = False) -> None:
         """
-        Go on in a new, preallocated file that has room for a group of this size.
+        Go on in a new, preallocated file that has room for a group of this size; if short, for no more.
 
         Durable:
             The file's name, size and header, before any group is written into it.
         """
         path = self._directory / segment_name(number)
-        size = max(self._segment_bytes, FILE_HEADER_BYTES + body_bytes + _OVERHEAD_BYTES)
+        size = max(0 if is_short else self._segment_bytes, FILE_HEADER_BYTES + body_bytes + _OVERHEAD_BYTES)
         salt = self._system.draw_salt()
         descriptor = self._system.create(path)
         try:
@@ -143,6 +143,16 @@ class SegmentWriter:
         self._write_fully(self._descriptor, buffers, offset)
         self._zeroed = zeroed
         return offset, end
+
+    def write_again(self, path: Path, offset: int, group: bytes) -> None:
+        """Make a group of an earlier process durable where it stands. A crash leaves the same bytes."""
+        descriptor = self._system.open_to_write(path)
+        try:
+            self._write_fully(descriptor, [group], offset)
+            with _no_second_chance(path):
+                self._system.sync_data(descriptor)
+        finally:
+            self._system.close(descriptor)
 
     def _write_fully(self, descriptor: int, buffers: list[bytes | memoryview], offset: int) -> None:
         """Write all of it: the system may take less at once, of a file header as of a group."""
