@@ -23,7 +23,9 @@ from kvorum.core.cluster_version import FLOOR, NEWEST
 from kvorum.core.damage import Condition, DamagedDataError
 from kvorum.core.entries import entry_bytes
 from kvorum.core.errors import OutOfSpaceError, RemoteError, StorageFailedError
+from kvorum.integrity.comparison import Comparison
 from kvorum.integrity.damage import Damage
+from kvorum.integrity.hashing import StateHasher
 from kvorum.rebuild.rejoiner import Rejoiner
 from kvorum.routing.manager import RoutingSettings
 from kvorum.space.plan import Plan
@@ -351,6 +353,8 @@ class Process:
             first_index,
         )
         self._attach_damage()
+        hasher = StateHasher(self.executor, self.consensus.applier, self.scheduler, self.request_failed)
+        self.comparison = Comparison(self.consensus, self.cluster, dependencies, hasher)
         self.site = SimulatedSite(self)
         self.rebuilder = JudgedRebuilder(self, dependencies, self.site, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)
@@ -435,6 +439,7 @@ class Process:
         """Join the cluster and accept clients."""
         if self._scan_interval_s:
             self.scan = start_scan(self, self._scan_interval_s)
+            self.comparison.on_difference = self.scan.hurry
         if self.small_site is not None:
             self._look_at_space()
             self.rejoiner = Rejoiner(self.consensus, self.cluster, self.rebuilder, self.logger, self._discard)

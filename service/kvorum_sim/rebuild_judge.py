@@ -25,15 +25,20 @@ class JudgedRebuilder(Rebuilder):
     ) -> None:
         super().__init__(process.consensus, process.cluster, dependencies, site, is_automatic=is_automatic)
         self._process = process
-        self._is_unasked = False
+        self._is_unasked = self._was_hurried = False
 
     @property
     def phase(self) -> str:
         """As in `report`."""
         return self._phase
 
+    def hurry(self) -> None:
+        """A scale-down asks for the rebuild."""
+        self._was_hurried = True
+        super().hurry()
+
     async def _attempt(self, *, by_itself: bool) -> None:
-        self._is_unasked = by_itself
+        self._is_unasked = by_itself and not self._was_hurried
         await super()._attempt(by_itself=by_itself)
 
     def _begin(self, *, by_itself: bool, trust_leader: bool = False) -> None:

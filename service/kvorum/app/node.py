@@ -2,8 +2,9 @@
 Puts one node together: only here do adapters meet the rooms that use them.
 
 Order of start: data directory, storage, log, HTTP, links and consensus, client port. Clients may connect before there
-is a leader; their requests wait for one within their deadline. Order of stop: report unready, hand leadership over,
-close the client port, leave the cluster if this pod was scaled away, stop consensus, close the storage.
+is a leader; their requests wait for one within their deadline. Order of stop: wait until another pod can serve, report
+unready, hand leadership over, close the client port, leave the cluster if this pod was scaled away, stop consensus,
+close the storage.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ import secrets
 import time
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Final, cast
 
 import structlog
@@ -64,6 +65,7 @@ if TYPE_CHECKING:
     from kvorum.config.settings import Settings
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
+    from kvorum.integrity.comparison import Comparison
     from kvorum.integrity.scan import Scan
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
@@ -162,6 +164,7 @@ class Node:
         self.declared: DeclaredAccess | None = None
         self.restoring: Restoring | None = None
         self.scan: Scan | None = None
+        self._comparison = self._make_comparison(dependencies)
         self.rebuilder = None if embedded else self._make_rebuilder(dependencies)
         self.discarded = asyncio.Event()
         """Set once this node has given its data up. Whoever runs the node then stops it, and opens a new one."""
@@ -211,6 +214,13 @@ class Node:
             logger=self._logger,
         )
 
+    def _make_comparison(self, dependencies: Dependencies) -> Comparison | None:
+        if self.links is None:
+            return None
+        from kvorum.integrity.comparison import Comparison  # noqa: PLC0415 - an embedded node must not pay for it
+
+        return Comparison(self.consensus, self.cluster, dependencies, self._hasher)
+
     def _make_rebuilder(self, dependencies: Dependencies) -> Rebuilder:
         from kvorum.rebuild.rebuilder import Rebuilder  # noqa: PLC0415 - an embedded node must not pay for them
         from kvorum.rebuild.site import NodeSite  # noqa: PLC0415
@@ -224,7 +234,10 @@ class Node:
             announce=self._announce,
         )
         is_automatic = self.settings.cluster.rebuild_damaged
-        return Rebuilder(self.consensus, self.cluster, dependencies, site, is_automatic=is_automatic)
+        rebuilder = Rebuilder(self.consensus, self.cluster, dependencies, site, is_automatic=is_automatic)
+        if self.scaler is not None:
+            self.scaler.on_blocked = rebuilder.hurry
+        return rebuilder
 
     def _make_rejoiner(self) -> Rejoiner | None:
         if self.rebuilder is None or not self.settings.cluster.rebuild_damaged:
@@ -324,7 +337,7 @@ class Node:
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
             access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self.backups)
-            hasher, algorithm = self._state_hasher(), self.settings.consensus.algorithm
+            hasher, algorithm = self._hasher, self.settings.consensus.algorithm
             reclaimer = Reclaimer(self.consensus, self.executor, hasher, self.stores)
             self.http = ObserveServer(
                 self.settings.deployment.listen,
@@ -366,7 +379,8 @@ class Node:
         self._recognise_pods()
         self.started = True
 
-    def _state_hasher(self) -> StateHasher:
+    @cached_property
+    def _hasher(self) -> StateHasher:
         return StateHasher(
             self.executor,
             self.consensus.applier,
@@ -387,6 +401,8 @@ class Node:
         self.scan = create_scan(self, interval_s, self._wall_ms, self._logger)
         handlers[frames.SCAN] = self.scan.note_received
         self.cluster.membership.differences = self.scan.differences
+        if self._comparison is not None:
+            self._comparison.on_difference = self.scan.hurry
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
@@ -446,6 +462,8 @@ class Node:
 
     async def stop(self) -> None:
         """Finish running requests within the grace period, then close everything; the store needs no flush."""
+        if self.scaler is not None:
+            await self.scaler.serve_on()
         self.consensus.standing.stops_soon = True
         if self._rejoiner is not None:
             await self._rejoiner.stop()
@@ -481,6 +499,8 @@ class Node:
             await self.restoring.stop()
 
     async def _until_files_rest(self) -> None:
+        if self._comparison is not None:
+            await self._comparison.stop()
         await self.damage.stop()
         if self.scan is not None:
             await self.scan.stop()

@@ -23,6 +23,15 @@ KEEP_THE_DIRECTORY: Final = (
 _LAST_COPY: Final = "docs/operations/damage.md#the-last-sound-copy"
 
 
+type Groups = Sequence[Sequence[NodeId]]
+"""The nodes whose data agree with each other, the largest group first."""
+
+
+def contradict(groups: Groups, source: NodeId, quorum: int) -> bool:
+    """Whether the copies differ, and no majority agrees with this one."""
+    return len(groups) > 1 and not (source in groups[0] and len(groups[0]) >= quorum)
+
+
 class Differences(NamedTuple):
     """What the scans have found."""
 

@@ -25,10 +25,11 @@ from kvorum.core.errors import RemoteError
 from kvorum.observe.metrics import Metric
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Collection, Iterable
 
     import structlog
 
+    from kvorum.cluster.copies import Groups
     from kvorum.cluster.peers import Peers
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index, NodeId
@@ -71,6 +72,8 @@ class Membership:
         self.handover = Handover(consensus, logger)
         self.differences: Callable[[], Differences] = Differences
         """Asks the scan, if this node has one."""
+        self.compared: Callable[[Collection[NodeId]], Groups | None] = lambda _: ()
+        """Has some voters read their data now: `integrity.comparison.Comparison.groups`."""
         self._held_back: str | None = None
         """Why this leader has last held back a change of its own."""
         self._numbers = count(first_number)

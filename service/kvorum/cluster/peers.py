@@ -63,8 +63,8 @@ class Peers:
         """Handlers by kind, for frames that belong neither to the log nor to this file."""
         self.serve_members: Callable[[], AsyncIterator[bytes]] = _nothing
         """Answers a peer that asks for the membership."""
-        self.streams: dict[bytes, Callable[[], AsyncIterator[bytes]]] = {}
-        """Further streams for members, by their request."""
+        self.streams: dict[bytes, Callable[[bytes], AsyncIterator[bytes]]] = {}
+        """Further streams for members, by the first line of their request. A second line is the argument."""
         self.leaving = False
         """This node wants to be removed: its reports say so, and the leader removes it."""
         self._refusals: dict[NodeId, tuple[str, float]] = {}
@@ -303,8 +303,9 @@ class Peers:
             return self.serve_members()
         if not standing.members.seats(peer, incarnation):
             return _nothing()
-        if request in self.streams:
-            return self.streams[request]()
+        name, _, argument = request.partition(b"\n")
+        if name in self.streams:
+            return self.streams[name](argument)
         return consensus.snapshots.serve(peer, request)
 
     # --- time ---

@@ -188,7 +188,9 @@ class Consensus:
 
     def _keep_bounded(self, settings: ConsensusSettings, dependencies: Dependencies) -> None:
         """Make the parts that keep log and store from growing for ever, and help who needs what was dropped."""
-        self.snapshots = Snapshots(self.standing, self.manager, self.applier, dependencies, self._snapshot_installed)
+        self.snapshots = Snapshots(
+            self.standing, self.manager, self.applier, self.contacts, dependencies, self._snapshot_installed
+        )
         self.replacement = Replacement(self.standing, self.manager, self.applier, self.snapshots, dependencies)
         self.cutter = LogCutter(
             dependencies.log,

@@ -210,6 +210,11 @@ class Health:
         own = {self._standing.node_id} if self._standing.is_damaged else set()
         return own | {peer for peer, told in self._recent_vitals().items() if told.is_damaged}
 
+    def serving_nobody(self) -> set[NodeId]:
+        """The damaged members that are stuck, outvoted or far behind, perhaps this node too."""
+        own = {self._standing.node_id} if self._standing.serves_nobody else set()
+        return own | {peer for peer, told in self._recent_vitals().items() if told.is_damaged and not told.can_lead}
+
     def rebuilding(self) -> set[NodeId]:
         """The peers that build a new store."""
         return {peer for peer, told in self._recent_vitals().items() if told.rebuilds}

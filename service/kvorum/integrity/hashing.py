@@ -1,4 +1,4 @@
-"""Computes the state hash of this node for `kvorum verify`, in short steps on the event loop."""
+"""Computes the state hash of this node for `kvorum verify` and for `comparison`, in short steps on the event loop."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from kvorum.statemachine.upkeep.hashing import hash_state
 from kvorum.storage.rocksdb import IteratorView
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import AsyncGenerator, Callable
 
     from kvorum.consensus.base.applier import Applier
     from kvorum.consensus.loop.scheduler import Scheduler
@@ -112,6 +112,20 @@ class StateHasher:
                 if isinstance(view, IteratorView):
                     self._position = view.position()
         return found
+
+    async def slices_at(self, wanted: Index) -> AsyncGenerator[tuple[Index, str] | None]:
+        """
+        As `hash_state`; nothing if this node misses the index.
+
+        It waits for no other hash, or the writes meanwhile would take this node past the index.
+        """
+        if (view := await self._view_at(wanted)) is not None:
+            with closing(view):
+                steps = hash_state(view)
+                while (found := await self._scheduler.next_of(steps, None)) is None:
+                    self.slices_total += 1
+                    yield None
+            yield found
 
     async def _view_at(self, wanted: Index) -> OwnedView | None:
         if self._executor.applied_index == wanted:

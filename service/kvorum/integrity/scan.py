@@ -130,6 +130,12 @@ class Scan:
         if note.order and note.answer:
             self._reader.peer_answered(note.order, note.answer)
 
+    def hurry(self) -> None:
+        """A comparison has found a difference. Only a scan records one, and outvotes a replica."""
+        if self._state.visited == END and not self._state.disputes() and self._cluster.members() is not None:
+            self._adopt(self._state.with_new_round(self._cluster.last_index(), self._wall_ms()))
+            self._advance()
+
     def differing_groups(self) -> list[list[NodeId]]:
         """
         If replicas differ: the nodes that agree with each other, the largest group first.

@@ -13,7 +13,7 @@ from kvorum.observe.metrics import Metric
 from kvorum.status.placement import DOMAINS, find_spread
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Collection, Iterable, Mapping
 
     from kvorum.config.pod import Pod
     from kvorum.consensus.consensus import Consensus
@@ -64,14 +64,14 @@ class Places:
             self._readings[node_id] = _Reading(places or (last.places if last else {}), process, now)
         return None
 
-    def placement(self) -> Placement:
-        """The spread of the voters, as this node sees them now."""
+    def placement(self, surplus: Collection[NodeId] = ()) -> Placement:
+        """The spread of the voters, as this node sees them now. A surplus voter is about to stop, so it is not up."""
         standing, contacts = self._consensus.standing, self._consensus.contacts
         if standing.machine is None or not standing.is_participating:
             return {}
         voters, quorum = standing.members.voters, standing.members.quorum
         heard = contacts.reachable(self._clock(), self._consensus.settings.node_timeout_s)
-        up = heard.intersection(voters, {standing.node_id, *contacts.greetings})
+        up = heard.intersection(voters, {standing.node_id, *contacts.greetings}).difference(surplus)
         known = {voter: reading.places if (reading := self._reading(voter)) else {} for voter in voters}
         return {
             domain: spread

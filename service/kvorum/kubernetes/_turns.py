@@ -54,6 +54,10 @@ class Seat(Protocol):
         """The member says that its data is damaged."""
 
     @property
+    def serves_nobody(self) -> bool:
+        """The member is so damaged that it takes no clients."""
+
+    @property
     def pod(self) -> PodState | None:
         """None: not known."""
 
@@ -75,6 +79,15 @@ def awaited_by_leaver(own: NodeId, seats: Sequence[Seat]) -> list[NodeId]:
     """The voters for which a removal of this node waits; none if the remaining voters have a quorum."""
     voters = [seat for seat in seats if seat.voter]
     return _awaited(own, voters, seats_afterwards=len(voters) - 1)
+
+
+def is_last_to_serve(own: NodeId, seats: Sequence[Seat]) -> bool:
+    """Whether the voters that outlast this one give it their votes, but are too damaged to take its clients."""
+    voters = {seat.node_id: seat for seat in seats if seat.voter}
+    if (own_seat := voters.pop(own, None)) is None or own_seat.serves_nobody:
+        return False
+    heirs = [seat for seat in voters.values() if _outlasts(seat, own_seat)]
+    return bool(heirs) and all(seat.serves_nobody for seat in heirs)
 
 
 def _awaited(own: NodeId, voters: Sequence[Seat], seats_afterwards: int) -> list[NodeId]:

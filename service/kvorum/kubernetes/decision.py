@@ -31,7 +31,7 @@ PATIENCE_S: Final = 6.0
 """How long a stopping node tries to read the size; after that it counts as a restart."""
 
 LEAVING_S: Final = 20.0
-"""A pod waits for a rebuild only until so much of its time is left. All surplus pods must leave within this time."""
+"""A pod waits for a rebuild or a comparison until so much time is left. All surplus pods must leave within that."""
 
 
 class ScaleState(StrEnum):
@@ -97,12 +97,13 @@ class Seat:
     pod: PodState | None = None
     """None: not known. Only a stopping node reads it."""
     damaged: bool = False
+    serves_nobody: bool = False
     rebuilds: bool = False
 
     @property
     def can_take_over(self) -> bool:
         """Whether it could lead now."""
-        return self.voter and self.reachable and self.caught_up
+        return self.voter and self.reachable and self.caught_up and not self.serves_nobody
 
 
 @dataclass(frozen=True, slots=True)
@@ -143,6 +144,8 @@ class Situation:
     fixed_by: str = ""
     """The consensus algorithm, if it cannot change the members."""
     copies: Copies | None = None
+    is_comparing: bool = False
+    """The voters still read their data for this leaving node."""
     time_left_s: float = float("inf")
     """Until a stopping node must end."""
 
@@ -303,10 +306,15 @@ def _stay_for_data(s: Situation, intent: Intent) -> Decision | None:
         return None
     if reason := _data_at_stake(s, intent):
         return Decision(ScaleState.BLOCKED, reason)
-    rebuilding = [seat.node_id for seat in s.seats if seat.rebuilds and intent.wants(seat.node_id)]
-    if rebuilding and s.time_left_s > LEAVING_S:
-        return Decision(ScaleState.LEAVING, f"ordinal {s.own} is not wanted, but node {rebuilding[0]} is rebuilding")
+    if (work := _work_on_data(s, intent)) and s.time_left_s > LEAVING_S:
+        return Decision(ScaleState.LEAVING, f"ordinal {s.own} is not wanted, but {work}")
     return None
+
+
+def _work_on_data(s: Situation, intent: Intent) -> str | None:
+    if rebuilding := [seat.node_id for seat in s.seats if seat.rebuilds and intent.wants(seat.node_id)]:
+        return f"node {rebuilding[0]} is rebuilding"
+    return "the voters first compare their data" if s.is_comparing else None
 
 
 def _stop_as_member(s: Situation, intent: Intent) -> Decision:

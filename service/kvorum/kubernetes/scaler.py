@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 import time
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, cast
 
@@ -25,6 +26,7 @@ from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
 from kvorum.kubernetes._own_pod import OwnPod
 from kvorum.kubernetes._places import Places, placement_metrics
+from kvorum.kubernetes._turns import is_last_to_serve
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.decision import (
     GONE,
@@ -49,6 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
 
     from kvorum.cluster.cluster import Cluster
+    from kvorum.cluster.copies import Copies, Groups
     from kvorum.config.pod import Pod
     from kvorum.config.settings import Settings
     from kvorum.consensus.consensus import Consensus
@@ -101,7 +104,7 @@ log = structlog.get_logger("kvorum.kubernetes")
 
 
 class Scaler:
-    """`listed` says which pods form the cluster. Call `start`, then `stopping` at SIGTERM, then `stop`."""
+    """`listed` says which pods form the cluster. Call `start`; at SIGTERM `serve_on`, `stopping` and `stop`."""
 
     _cluster: Cluster
     _consensus: Consensus
@@ -127,11 +130,18 @@ class Scaler:
         self.events = Events(pod, clock)
         self.findings: Callable[[], Page] = lambda: {}  # noqa: PIE807 - `dict` is no Page
         """What the node has found in its data and its certificates."""
+        self.on_blocked: Callable[[], None] = lambda: None
+        """Called again and again while this pod is wanted, and the others cannot leave."""
         self._problem_events = ProblemEvents(self.events)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._left: asyncio.Future[bool] = loop.create_future()
         self._stopping_at: float | None = None
+        self._spared: asyncio.Future[None] | None = None
+        """From `serve_on` on: done once the clients have another pod."""
+        self._leave_s = LEAVE_S
+        self._groups: Groups | None = None
+        """What the voters have found when they last compared their data for this leaving pod."""
         self._intent: Intent | None = None
         self._read_at = float("-inf")
         self._failures = 0
@@ -172,6 +182,16 @@ class Scaler:
         self._task = self._loop.create_task(self._run(), name="scaler")
         self._task.add_done_callback(self._ended)
 
+    async def serve_on(self) -> None:
+        """Stay Ready while only damaged pods would be left. A Service then uses a pod that is terminating."""
+        if self._api is None or self._task is None or self._task.done() or not self._consensus.health.serving_nobody():
+            return
+        began, self._spared = self._clock(), self._loop.create_future()
+        self._own_pod.end_by(time.time() + LEAVE_S)
+        self._wake.set()
+        await asyncio.wait((self._spared,), timeout=LEAVE_S)
+        self._leave_s -= self._clock() - began
+
     async def stopping(self) -> bool:
         """
         Find out whether this stopping pod is to leave the cluster, and if so leave; it goes on voting meanwhile.
@@ -189,7 +209,7 @@ class Scaler:
         self._stopping_at = self._clock()
         self._own_pod.end_by(time.time() + LEAVE_S)
         self._wake.set()
-        await asyncio.wait((self._left,), timeout=LEAVE_S)
+        await asyncio.wait((self._left,), timeout=self._leave_s)
         if self._left.done():
             return self._left.result()
         if self.wants(self._pod.ordinal):
@@ -229,11 +249,15 @@ class Scaler:
                     await self._wake.wait()
 
     async def _step(self) -> None:
+        spared = self._spared  # only a whole round after the signal has read all pods
         await self._look()
         self._pod_states = await self._read_pod_states()
+        if spared and not spared.done() and not self._must_serve():
+            spared.set_result(None)
         if self._standing.removed:
             self._end_as_removed()
             return
+        self._compare_before_leaving()
         decision = decide(self._situation())
         self._note(decision)
         await self._perform(decision)
@@ -246,12 +270,32 @@ class Scaler:
                 await self.events.send(self._api, self._intent.uid)
         await self._remove_aside()
 
+    @property
+    def _is_ending(self) -> bool:
+        return self._stopping_at is not None or self._spared is not None
+
+    def _must_serve(self) -> bool:
+        return not self._own_pod.is_gone and is_last_to_serve(self._pod.ordinal, self._seats())
+
+    def _compare_before_leaving(self) -> None:
+        """Until the voters have agreed once. A voter that meets damage meanwhile says so itself."""
+        surplus = {seat.node_id for seat in find_surplus(self._intent, self._seats())}
+        if self._stopping_at is None or self._pod.ordinal not in surplus:
+            self._groups = None
+        elif self._groups is None or len(self._groups) > 1:
+            groups = self._cluster.membership.compared(self._standing.members.voters)
+            self._groups = self._groups if groups is None else groups
+
+    def _copies(self, seats: Iterable[Seat]) -> Copies:
+        copies = self._cluster.membership.copies(frozenset(seat.node_id for seat in seats if seat.reachable))
+        return replace(copies, disputes=self._groups) if self._groups and len(self._groups) > 1 else copies
+
     def _pause_s(self) -> float:
         acts = self._last.step != Step.WAIT or self._standing.machine is None
         pause_s = LEADER_POLL_S if self._standing.may_serve else OTHERS_POLL_S
-        if (acts and not self._complaints) or self._intent is None or self._stopping_at is not None:
+        if (acts and not self._complaints) or self._intent is None or self._is_ending:
             pause_s = BUSY_POLL_S
-        if self._stopping_at is None:
+        if not self._is_ending:
             pause_s = min(BACK_OFF_S_MAX, pause_s * 2 ** min(self._failures, 8))
         return pause_s * self._randomness.uniform(1 - JITTER, 1 + JITTER)
 
@@ -297,7 +341,7 @@ class Scaler:
     def _pods_to_read(self) -> list[NodeId]:
         """A stopping pod reads itself and all voters. A running pod reads itself once, to learn its uid."""
         own = self._pod.ordinal
-        if self._stopping_at is None:
+        if not self._is_ending:
             return [own] if self._own_pod.uid is None else []
         return [own, *(seat.node_id for seat in self._seats() if seat.voter and seat.node_id != own)]
 
@@ -344,6 +388,7 @@ class Scaler:
         reachable = consensus.contacts.reachable(now, consensus.contacts.silent_s + between_reports_s)
         reports = consensus.contacts.reports
         damaged, rebuilding = consensus.health.damaged(), consensus.health.rebuilding()
+        serving_nobody = consensus.health.serving_nobody()
         matches, committed = machine.matches(), machine.commit_index
         return tuple(
             Seat(
@@ -355,6 +400,7 @@ class Scaler:
                 uptime_s=reports[node_id].uptime_ms / 1000 if node_id in reports else float("inf"),
                 pod=self._pod_states.get(node_id),
                 damaged=node_id in damaged,
+                serves_nobody=node_id in serving_nobody,
                 rebuilds=node_id in rebuilding,
             )
             for member in self._standing.members.members
@@ -381,8 +427,9 @@ class Scaler:
             remove_after_s=self._settings.remove_after_seconds,
             pod_gone=self._own_pod.is_gone,
             fixed_by=self.listed.fixed_by,
-            copies=self._cluster.membership.copies(frozenset(seat.node_id for seat in seats if seat.reachable)),
-            time_left_s=min(LEAVE_S - (stopping_s or 0), self._own_pod.time_left_s(time.time())),
+            copies=self._copies(seats),
+            is_comparing=self._groups is None,
+            time_left_s=min(self._leave_s - (stopping_s or 0), self._own_pod.time_left_s(time.time())),
         )
 
     # --- doing ---
@@ -422,6 +469,8 @@ class Scaler:
         # This is how a node leaves: its reports say so, and the leader removes it (`cluster.seats`). A node that is
         # wanted again withdraws it.
         cluster.peers.leaving = step == Step.LEAVE
+        if decision.state == ScaleState.BLOCKED and self.wants(self._pod.ordinal):
+            self.on_blocked()
         if step == Step.STOP:
             if node_id is not None:  # it came to lead while it waited
                 await cluster.membership.handover.hand_over(node_id)
@@ -519,6 +568,7 @@ class Scaler:
     def status(self) -> KubernetesPart:
         """For the status page: what the scaler does or waits for."""
         intent = self._intent
+        surplus = sorted(seat.node_id for seat in find_surplus(intent, self._seats()))
         return {
             "pod": self._pod.name,
             "namespace": self._pod.namespace,
@@ -528,9 +578,9 @@ class Scaler:
             "reason": self._last.reason,
             "stop_deadline": self._own_pod.deadline,
             "missing_pods": [self._pod.name_of(node_id) for node_id in self._last.missing],
-            "surplus_members": sorted(seat.node_id for seat in find_surplus(intent, self._seats())),
+            "surplus_members": surplus,
             "api": "off" if self._api is None else self._complaints.get(_SIZE, "ok"),
-            "placement": self._places.placement(),
+            "placement": self._places.placement(surplus),
             "complaints": [f"{what}: {reason}" for what, reason in self._complaints.items()],
         }
 

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 
     from kvorum.cluster.cluster import Cluster
+    from kvorum.cluster.copies import Groups
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.damage import Finding
@@ -33,6 +34,9 @@ POLL_S: Final = 0.05
 RETRY_S: Final = 2.0
 RETRY_S_MAX: Final = 600.0
 """A node that rebuilds by itself pauses after an attempt in vain, each time twice as long."""
+
+NEEDED_S: Final = 15.0
+"""How long a call of `Rebuilder.hurry` counts."""
 
 
 class Site(Protocol):
@@ -80,6 +84,7 @@ class Rebuilder:
         self._checks_total = 0
         self._totals = {Phase.DONE: 0, Phase.FAILED: 0}
         self._retry_s, self._retry_at = RETRY_S, -inf
+        self._needed_until = -inf
         for request in (BEGIN_REQUEST, TRUSTING_REQUEST, REPORT_REQUEST):
             cluster.peers.streams[request] = partial(self._serve, request)
         if is_automatic:
@@ -103,7 +108,7 @@ class Rebuilder:
             cause = str(error) or "it is silent"
             return Refusal(ErrorCode.UNAVAILABLE, f"node {node_id} does not answer ({cause})")
 
-    async def _serve(self, request: bytes) -> AsyncIterator[bytes]:
+    async def _serve(self, request: bytes, _argument: bytes) -> AsyncIterator[bytes]:
         yield self._answer(request).encode()
 
     def _answer(self, request: bytes) -> Report:
@@ -129,6 +134,13 @@ class Rebuilder:
             knows_dispute=bool(self._membership.differences().disputes),
             receivers=consensus.snapshots.busy_receivers,
         )
+
+    def hurry(self) -> None:
+        """The cluster is about to depend on this node. That ends the pause between two attempts, and the day's wait."""
+        now = self._consensus.clock()
+        if now > self._needed_until:
+            self._retry_s, self._retry_at = RETRY_S, -inf
+        self._needed_until = now + NEEDED_S
 
     async def stop(self) -> None:
         """Give up an attempt, unless its switch has begun; that is waited for."""
@@ -159,6 +171,7 @@ class Rebuilder:
         try:
             self._must_be_able(by_itself=by_itself)
             source = await self._choose_source()
+            await self._confirm(source, by_itself=by_itself)
             await self._check_log()
             await self._make_leader(source)
             self._phase = Phase.COPYING
@@ -194,7 +207,8 @@ class Rebuilder:
             _refuse(f"[consensus] algorithm = {algorithm} cannot rebuild a node; restore a backup as a new cluster")
         if self._standing.is_sole_voter:
             _refuse(rules.ONLY_VOTER)
-        if by_itself and rules.is_too_soon(self._site.last_rebuild_ms, self._wall_ms()):
+        can_wait = by_itself and self._consensus.clock() > self._needed_until
+        if can_wait and rules.is_too_soon(self._site.last_rebuild_ms, self._wall_ms()):
             _refuse(rules.TOO_SOON)
         if self._membership.differences().disputes and not self._trusts_leader:
             _refuse(rules.UNDECIDED)
@@ -225,6 +239,22 @@ class Rebuilder:
         if isinstance(source, Refusal):
             return source.text if source.code == ErrorCode.UNSUPPORTED else rules.NO_HEALTHY_LEADER
         return rules.flaw_of_source(source, self._site.next_store_may_take_bytes())
+
+    async def _confirm(self, source: NodeId, *, by_itself: bool) -> None:
+        """Safety: two wrong copies would outvote the right one. An operator need not wait for a voter that is down."""
+        if not self._trusts_leader:
+            groups = await self.compare_others()
+            members, damaged = self._standing.members, self._consensus.health.damaged()
+            awaited = {source, *set(members.voters) - damaged - {self._standing.node_id}} if by_itself else ()
+            _refuse(rules.flaw_of_comparison(groups, source, awaited, members.quorum))
+
+    async def compare_others(self) -> Groups:
+        """Have the other voters read all their data, and wait for that."""
+        others = set(self._standing.members.voters) - {self._standing.node_id}
+        while (groups := self._membership.compared(others)) is None:
+            self._checks_total += 1
+            await asyncio.sleep(POLL_S)
+        return groups
 
     async def _check_log(self) -> None:
         """A damaged node does not scan, so its findings may lack damage in the log."""

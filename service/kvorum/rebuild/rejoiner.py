@@ -15,6 +15,7 @@ from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.errors import OutOfSpaceError
 from kvorum.rebuild import rules
 from kvorum.rebuild.report import Report
+from kvorum.space.usage import Fullness
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from structlog.typing import FilteringBoundLogger
 
     from kvorum.cluster.cluster import Cluster
+    from kvorum.cluster.copies import Groups
     from kvorum.consensus.consensus import Consensus
     from kvorum.rebuild.rebuilder import Rebuilder
 
@@ -65,7 +67,9 @@ class Rejoiner:
         return self._has_withdrawn() or (self._consensus.snapshots.lacks_space and standing.membership == "voter")
 
     def _has_withdrawn(self) -> bool:
-        return not self._standing.has_space and self._standing.space.plan.is_headroom_used_up
+        """One large commit may not fit although much of the headroom is free."""
+        plan = self._standing.space.plan
+        return not self._standing.has_space and (plan.is_headroom_used_up or plan.fullness == Fullness.FULL)
 
     async def _attempt(self) -> None:
         standing, room_bytes = self._standing, 0.0
@@ -76,10 +80,10 @@ class Rejoiner:
             # Unfinished files come and go: those of a flush, a compaction or a snapshot.
             room_bytes = max(room_bytes, standing.space.plan.only_store_may_take_bytes)
         await self._until_shortage_is_confirmed()
-        others = [voter for voter in standing.members.voters if voter != standing.node_id]
-        answers = [await self._rebuilder.ask(voter, begin=False) for voter in others]
-        if self._is_trapped():
-            self._decide([answer for answer in answers if isinstance(answer, Report)], room_bytes)
+        if await self._may_discard(room_bytes):  # only then is it worth reading whole stores
+            groups = await self._rebuilder.compare_others()
+            if await self._may_discard(room_bytes, groups):
+                self._give_data_up()
 
     async def _until_shortage_is_confirmed(self) -> None:
         """Or is over. The volume may have grown since the last snapshot failed, and the next one may take long."""
@@ -88,12 +92,19 @@ class Rejoiner:
         while self._is_trapped() and not self._has_withdrawn() and snapshots.failed_total == failures:  # noqa: ASYNC110
             await asyncio.sleep(LOOK_S)
 
-    def _decide(self, reports: list[Report], room_bytes: float) -> None:
-        """Safety: nothing is awaited here, so this node acknowledges no entry after the check."""
-        if flaw := self._own_flaw() or self._flaw_of_peers(reports, room_bytes):
+    async def _may_discard(self, room_bytes: float, groups: Groups | None = None) -> bool:
+        """Safety: nothing is awaited after the reports, so this node acknowledges no entry after the check."""
+        standing = self._standing
+        others = [voter for voter in standing.members.voters if voter != standing.node_id]
+        answers = [await self._rebuilder.ask(voter, begin=False) for voter in others]
+        if not self._is_trapped():
+            return False
+        assert standing.machine is not None
+        reports = [answer for answer in answers if isinstance(answer, Report)]
+        quorum, last_index = standing.members.quorum, standing.machine.last_index
+        if flaw := self._own_flaw() or rules.flaw_of_discard(reports, quorum, last_index, room_bytes, groups):
             self._keep_data(flaw)
-        else:
-            self._give_data_up()
+        return not flaw
 
     def _own_flaw(self) -> str | None:
         algorithm = self._consensus.settings.algorithm
@@ -112,11 +123,6 @@ class Rejoiner:
             return False
         awaited = {member.node_id for member in listed.members.members} - listed.without
         return len(awaited.intersection(members.voters)) <= len(members.voters) - members.quorum
-
-    def _flaw_of_peers(self, reports: list[Report], room_bytes: float) -> str | None:
-        machine = self._standing.machine
-        assert machine is not None
-        return rules.flaw_of_discard(reports, self._standing.members.quorum, machine.last_index, room_bytes)
 
     def _keep_data(self, flaw: str) -> None:
         if flaw != self._logged_flaw:

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from kvorum.cluster.copies import contradict
 from kvorum.core.damage import TABLE_SUFFIX, Fault, Finding
 from kvorum.rebuild.report import Phase, Report
 from kvorum.storage.layout import STORE_NAME
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
+    from kvorum.cluster.copies import Groups
     from kvorum.core.ids import Index, NodeId
 
 DAY_MS: Final = 24 * 60 * 60 * 1000
@@ -71,6 +73,20 @@ def flaw_of_source(source: Report, next_store_may_take_bytes: float) -> str | No
     return None
 
 
+def flaw_of_comparison(groups: Groups, source: NodeId, awaited: Collection[NodeId], quorum: int) -> str | None:
+    """Why the copy of this peer may be wrong. It needs the word of a majority, or of all ``awaited`` voters."""
+    if contradict(groups, source, quorum):
+        return UNDECIDED
+    agreeing = groups[0] if groups else ()
+    unread = sorted(set(awaited).difference(agreeing))
+    if unread and (source in unread or len(agreeing) < quorum):
+        return (
+            f"node {unread[0]} has not confirmed the leader's data: it is down, lags, or runs an earlier release. "
+            "Start or upgrade that node. To do without it, run kvorum member rebuild"
+        )
+    return None
+
+
 def flaw_of_turn(peers: Sequence[Report], own_id: NodeId) -> str | None:
     """One node at a time. A node announces its attempt before it asks, so at least one of two sees the other."""
     busy = [peer.node_id for peer in peers if peer.phase in Phase.RUNNING]
@@ -78,11 +94,14 @@ def flaw_of_turn(peers: Sequence[Report], own_id: NodeId) -> str | None:
     return f"node {busy[0]} is getting a new store, and one node may do so at a time; wait for it" if busy else None
 
 
-def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, room_bytes: float) -> str | None:
+def flaw_of_discard(
+    voters: Sequence[Report], quorum: int, last_index: Index, room_bytes: float, groups: Groups | None = None
+) -> str | None:
     """
     Safety: a quorum without this node must hold all that it has acknowledged, and its log ends at ``last_index``.
 
     A full node hears no news. So the other voters' word counts too, on disputes and on the size of a quorum.
+    Without the ``groups`` of a comparison, this only says whether one is worth its time.
     """
     if any(each.knows_dispute for each in voters):
         return MAY_BE_RIGHT
@@ -95,7 +114,13 @@ def flaw_of_discard(voters: Sequence[Report], quorum: int, last_index: Index, ro
             f"the volume has room for a store of {room_bytes / 1e6:,.0f} MB, and the other nodes' stores are larger. "
             "Delete keys, or enlarge the volume"
         )
-    return None
+    return _flaw_of_agreement(groups, {each.node_id for each in holders}, quorum)
+
+
+def _flaw_of_agreement(groups: Groups | None, holders: set[NodeId], quorum: int) -> str | None:
+    if groups is None or any(len(holders.intersection(group)) >= quorum for group in groups):
+        return None
+    return "no majority has read all its data and found it equal: nodes differ, or run an earlier release"
 
 
 def _holds(voter: Report, last_index: Index) -> bool:

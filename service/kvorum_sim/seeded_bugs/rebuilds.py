@@ -18,7 +18,38 @@ def _bug(name: str, text: str, story: str, *edits: Edit) -> Bug:
     return Bug(f"rebuild: {name}", 0, text, edits, tests=(f"sim/test_rebuilds.py::{story}",))
 
 
+def _bug_of_comparing(name: str, text: str, story: str, *edits: Edit) -> Bug:
+    return Bug(f"comparison: {name}", 0, text, edits, tests=(f"sim/{story}",))
+
+
 BUGS: Final = (
+    _bug_of_comparing(
+        "rebuild copies an unread leader",
+        "As in 0.13.0, a leader that knows of no damage is copied, and its copy becomes the majority's.",
+        "test_comparisons.py::test_rebuild_does_not_copy_a_leader_that_differs",
+        edit(f"{_REBUILDER}._confirm", ("not self._trusts_leader", "False")),
+    ),
+    _bug_of_comparing(
+        "silence counts as agreement",
+        "A node rebuilds by itself although the only other voter has given no hash.",
+        "test_comparisons.py::test_node_waits_for_a_voter_that_gives_no_hash",
+        edit("rebuild.rules:flaw_of_comparison", ("len(agreeing) < quorum", "False")),
+    ),
+    _bug_of_comparing(
+        "unread leader sends a snapshot",
+        "As in 0.13.0, a node that lags or is empty gets whatever the leader holds.",
+        "test_comparisons.py::test_leader_that_differs_sends_no_snapshot",
+        edit(f"{_SNAPSHOTS}._make_offers", ("len(voters) <= 1", "True")),
+    ),
+    _bug_of_comparing(
+        "pods leave beside an unread store",
+        "As in 0.13.0, a scale-down keeps a pod of which no damage is known.",
+        "test_pods_beside_damage.py::test_pods_stay_members_for_a_flaw_that_nobody_has_met",
+        edit(
+            "kubernetes.scaler:Scaler._compare_before_leaving",
+            ("self._cluster.membership.compared(", "(lambda _: [])("),
+        ),
+    ),
     _bug(
         "commit carries the manifest",
         "After a crash in the switch, the start resets the log and forgets acknowledged entries.",

@@ -2,20 +2,20 @@
 
 import asyncio
 import random
+import shutil
 from contextlib import suppress
 
 import pytest
 
 import kvorum
 from tests.support.harness import DEFAULT_SEGMENTS, ask, says
-from tests.support.volumes import grow, small_volume
+from tests.support.volumes import small_volume
 from tests.support.waiting import eventually
 
 MEBIBYTE = 1 << 20
 VOLUME = 32 * MEBIBYTE
 SETTINGS = f"{DEFAULT_SEGMENTS}\n[mvcc]\nretention_seconds = 1\n"
 DISCARDS = "discards its data, and joins anew"
-TOO_FULL = "this node starts by itself once there is space"
 
 
 @pytest.fixture
@@ -50,11 +50,7 @@ async def has_rejoined(cluster):
 
 @pytest.mark.extended
 async def test_node_that_has_filled_its_volume_rejoins_after_deletes(cluster):
-    """
-    It is killed while it is full. The keys that are left take more than the volume has free.
-
-    A start copies the log's last group, whose size is chance. If that does not fit, the volume grows, as the docs say.
-    """
+    """It is killed in a flush that has taken the last byte. The keys that are left take more than was free."""
     await cluster.serve()
     node = cluster.nodes[0]
     async with connect(cluster) as db:
@@ -62,13 +58,27 @@ async def test_node_that_has_filled_its_volume_rejoins_after_deletes(cluster):
         await store(db, "deleted", 30)
         await says(node, "the other nodes' stores are larger")
         node.kill()
+        (tables,) = cluster.data_directory(0).glob("state*")
+        (tables / "009999.sst").write_bytes(bytes(shutil.disk_usage(tables).free))
         node.start()
-        await eventually(lambda: '"started"' in node.last_words or TOO_FULL in node.last_words, "it starts or waits")
-        if TOO_FULL in node.last_words:
-            grow(cluster.data_directory(0), VOLUME + 5 * MEBIBYTE)
         await db.clear("deleted")
         await has_rejoined(cluster)
         assert await db.count("kept") == 40
+
+
+@pytest.mark.extended
+async def test_node_that_is_killed_with_less_room_than_a_commit_rejoins(cluster):
+    """A commit takes about as much as the headroom, so the node falls silent with much of the headroom free."""
+    await ask(await cluster.serve(), "leader/move", node_id=1)
+    node = cluster.nodes[0]
+    async with connect(cluster) as db:
+        for number in range(7):
+            await db.set_many({("large", number, half): random.randbytes(3_500_000) for half in range(2)})
+        await says(node, "the disk of this node is full")
+        node.kill()
+        node.start()
+        await db.clear("large")
+        await has_rejoined(cluster)
 
 
 @pytest.mark.extended

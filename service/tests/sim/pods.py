@@ -29,8 +29,8 @@ GRACE_S = 120.0
 class PodWorld(World):
     """Nodes that know nobody but themselves until their scaler has read who is wanted."""
 
-    def __init__(self, seed, *, nodes, has_record, algorithm):
-        super().__init__(seed, nodes=nodes, bounds=Bounds(algorithm=algorithm))
+    def __init__(self, seed, *, nodes, has_record, bounds):
+        super().__init__(seed, nodes=nodes, bounds=bounds)
         self._has_record = has_record
         self._files = {node_id: Configuration.of([seat(node_id)]) for node_id in range(nodes)}
 
@@ -93,11 +93,12 @@ class SimulatedApi:
 class StatefulSet:
     """Starts pods that are wanted and stops those that are not, all at once; a pod's volume outlives it."""
 
-    def __init__(self, seed, *, nodes, replicas, algorithm=DEFAULT, **discovery):
+    def __init__(self, seed, *, nodes, replicas, algorithm=DEFAULT, rebuild_damaged=False, **discovery):
         self.discovery = Discovery(
             method="kubernetes", genesis_config_map="record", leader_endpoint_slice="leader", **discovery
         )
-        self.world = PodWorld(seed, nodes=nodes, has_record=self.discovery.api, algorithm=algorithm)
+        bounds = Bounds(algorithm=algorithm, rebuild_damaged=rebuild_damaged)
+        self.world = PodWorld(seed, nodes=nodes, has_record=self.discovery.api, bounds=bounds)
         self.replicas = replicas
         self.first = 0
         self.deleting = False
@@ -181,6 +182,7 @@ class StatefulSet:
         scaler = Scaler(settings, pod, api, process.loop, process.clock, chance)
         process.cluster.birth.listed.fixed_by = scaler.listed.fixed_by
         scaler.listed = process.cluster.birth.listed
+        scaler.on_blocked = process.rebuilder.hurry
         self.scalers[ordinal] = scaler
         directory = SimpleNamespace(aside=Path("/nonexistent"))
         scaler.start(process.cluster, process.consensus, directory, lambda error: self._fail(ordinal, process, error))
@@ -190,6 +192,7 @@ class StatefulSet:
         try:
             async with asyncio.timeout(GRACE_S):
                 # In the order of `app.node`.
+                await scaler.serve_on()
                 process.consensus.standing.stops_soon = True
                 await process.cluster.membership.handover.hand_over(scaler.heir())
                 await asyncio.sleep(self.discovery.drain_seconds)

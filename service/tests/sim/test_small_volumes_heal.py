@@ -17,6 +17,7 @@ from kvorum_sim.linearizability import Outcome
 from kvorum_sim.process import Bounds
 from kvorum_sim.small_site import SmallVolume
 from kvorum_sim.space.stage import Stage, value_of
+from kvorum_sim.volume import table_of
 from kvorum_sim.world import World
 from tests.support.worlds import made, votes
 
@@ -131,6 +132,36 @@ def test_full_node_keeps_its_data_while_its_peers_differ():
         await keeps_its_data(world)
 
     play(story, scan_interval_s=4.0)
+
+
+def lose_key(world, row):
+    world.losses.plant(world.engine(1), row)
+
+
+def flip_bit(world, row):
+    world.engine(1).flush()
+    world.folder(1).corrupt = frozenset({table_of(row)})
+
+
+async def hear_nothing(_node_id, **_):
+    """Keeps the full node from deciding before the flaw is there."""
+
+
+@pytest.mark.extended(after=1)
+@pytest.mark.parametrize("flaw", [lose_key, flip_bit])
+def test_full_node_keeps_its_data_beside_a_flaw_that_nobody_has_met(flaw):
+    """No scan runs, and no client reads the key."""
+
+    async def story(stage, world):
+        await overfill(stage)
+        world.process(0).rebuilder.ask, ask = hear_nothing, world.process(0).rebuilder.ask
+        await delete_until(stage, 1)
+        await world.until(lambda: world.process(1).executor.files().bytes < MIB, within_s=60, what="a small store")
+        flaw(world, row_of(stage.stored[0]))
+        world.process(0).rebuilder.ask = ask
+        await keeps_its_data(world)
+
+    play(story)
 
 
 async def refuse():

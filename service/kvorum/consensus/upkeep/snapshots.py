@@ -28,9 +28,10 @@ from kvorum.observe.histogram import LatencyHistogram
 from kvorum.statemachine.upkeep.transfer import Export, Import, StreamCheck
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Collection, Iterator
 
     from kvorum.consensus.base.applier import Applier
+    from kvorum.consensus.base.contacts import Contacts
     from kvorum.consensus.base.settings import Dependencies
     from kvorum.consensus.base.standing import Standing
     from kvorum.consensus.driver.manager import ConsensusManager
@@ -102,6 +103,7 @@ class Snapshots:
         standing: Standing,
         manager: ConsensusManager,
         applier: Applier,
+        contacts: Contacts,
         dependencies: Dependencies,
         installed: Callable[[Index], None],
     ) -> None:
@@ -112,12 +114,14 @@ class Snapshots:
             standing: Whom this node follows, and whether its log and store are being replaced.
             manager: Feeds the machine, sends frames, and resets the log.
             applier: Has to stand still while the store is replaced.
+            contacts: Which peers are heard.
             dependencies: The outside world.
             installed: Called when the state machine shows a snapshot and the machine knows it.
         """
         self._standing = standing
         self._manager = manager
         self._applier = applier
+        self._contacts = contacts
         self._clock = dependencies.clock
         self._loop = dependencies.loop
         self._log = dependencies.log
@@ -128,6 +132,10 @@ class Snapshots:
         self._logger = dependencies.logger
         self._installed = installed
         self._base_time_ms = dependencies.log.recovered.base_time_ms
+        self.may_spread: Callable[[Collection[NodeId]], bool] = lambda _: True
+        """Whether these voters have compared their data, and nothing speaks against this node's."""
+        self._in_need: set[NodeId] = set()
+        """Followers that get an offer once `may_spread` allows it."""
         self._offers: dict[NodeId, _Offer] = {}
         self._outgoing: dict[NodeId, _Outgoing] = {}
         self._catching_up: dict[NodeId, tuple[Index, float]] = {}
@@ -202,8 +210,22 @@ class Snapshots:
     def offer(self, peer: NodeId) -> None:
         """Carry out `SendSnapshot`."""
         self._logger.info("a follower needs a snapshot", peer=peer)
-        self._offers[peer] = _Offer(self._clock() + OFFER_S)
-        self._manager.send(peer, frames.SNAPSHOT_OFFER, [_OFFER.pack(frames.VERSION, self._executor.applied_index)])
+        self._in_need.add(peer)
+        self._make_offers(self._clock())
+
+    def _make_offers(self, now: float) -> None:
+        """Safety: a snapshot replaces a copy by this one. Voters that are down hold nothing up: a quorum may wait."""
+        if not self._in_need:
+            return
+        standing, heard = self._standing, self._contacts.reachable(now)
+        if standing.machine is None or standing.machine.role != Role.LEADER:
+            self._in_need.clear()
+        voters = heard.intersection(standing.members.voters).difference(self._in_need, self._offers)
+        if (due := self._in_need & heard) and (len(voters) <= 1 or self.may_spread(voters)):
+            self._in_need -= due
+            for peer in sorted(due):
+                self._offers[peer] = _Offer(now + OFFER_S)
+                self._manager.send(peer, frames.SNAPSHOT_OFFER, [_OFFER.pack(frames.VERSION, standing.applied_index)])
 
     def done_received(self, peer: NodeId, payload: bytes) -> None:
         """A receiver installed a snapshot, or (index 0) gave up."""
@@ -335,6 +357,7 @@ class Snapshots:
 
     def tick(self, now: float) -> None:
         """A few times a second: end what nobody goes on with."""
+        self._make_offers(now)
         for peer, outgoing in list(self._outgoing.items()):
             if outgoing.connection is not None:
                 if peer in self._offers:

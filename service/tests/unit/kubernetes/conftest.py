@@ -106,6 +106,9 @@ class FakeConsensus:
     def damaged(self):
         return {node_id for node_id, state in self.sick.items() if state.get("sickness") == "damaged"}
 
+    def serving_nobody(self):
+        return set()
+
     def rebuilding(self):
         return set()
 
@@ -165,6 +168,9 @@ class GrantingCluster(Cluster):
 
     def status(self):
         return self.page
+
+    def compared(self, voters):
+        return [voters]
 
     def copies(self, answering):
         return Copies.of(answering, self._consensus.damaged(), Differences())
