@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 PIECE_BYTES: Final = 4 << 20
 """A piece ends with the answer that passes this size."""
+BEGINNINGS_MAX: Final = 3
+"""In one round. A round that fails is reported, and leaves time to stop."""
 IDLE_S: Final = 600.0
 IDLE_S_MIN: Final = 3.0
 IDLE_SHARE: Final = 0.25
@@ -135,15 +137,13 @@ class Copier:
 
     def _copy(self, *, flush: bool) -> None:
         self._store()
-        goal = None
+        goal, beginnings = None, 0
         while True:
             writer, run = self._writer, self.run
             answer = self._nodes.entries(None if writer is None else writer.last)
             if writer is None or run is None or not _continues(writer, answer):
-                self._store(writer.seal() if writer is not None and writer.waiting_bytes else None)
-                self._writer = None
-                self._begin(answer.cluster_id)
-                goal = None
+                goal, beginnings = None, beginnings + 1
+                self._start_over(answer.cluster_id, beginnings)
                 continue
             goal = goal or answer
             writer.add(answer.entries)
@@ -159,6 +159,15 @@ class Copier:
         pause_s = min(IDLE_S, max(IDLE_S_MIN, IDLE_SHARE * (self._stored_at - self._written_at)))
         if flush or due or self._urgent or monotonic() - self._stored_at >= pause_s:
             self._store(writer.seal(goal.time_ms))
+
+    def _start_over(self, cluster_id: str, beginnings: int) -> None:
+        writer = self._writer
+        self._store(writer.seal() if writer is not None and writer.waiting_bytes else None)
+        self._writer = None
+        if beginnings > BEGINNINGS_MAX:
+            message = "the nodes cut their logs before the entries can be read; see kvorum status"
+            raise AdminError(message)
+        self._begin(cluster_id)
 
     def _store(self, sealed: Sealed | None = None) -> None:
         """Store this piece, or the one that could not be stored before."""

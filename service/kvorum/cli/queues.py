@@ -139,6 +139,8 @@ async def _dead_letters(queue: AsyncQueue | CeleryQueue) -> AsyncIterator[Job | 
     while page := await queue.dead(after=after, limit=PAGE):
         for job in page:
             yield job
+        if len(page) < PAGE:  # while jobs keep dying, no page is empty
+            return
         after = page[-1].id
 
 

@@ -126,9 +126,11 @@ class QueueSearch:
                 begin = child + b"\xff"
 
     async def _walk_all(self) -> None:
-        begin = b""
-        while pairs := await self.read(
-            RangeQuery(begin=begin, end=_AFTER_TUPLES, limit=WALK_KEYS, keys_only=True), WALK_PAUSE_S
+        """Up to the key that is the last one now: a writer of rising keys may never end. `_note` sees its keys."""
+        last = await self.read(RangeQuery(end=_AFTER_TUPLES, limit=1, reverse=True, keys_only=True))
+        begin, end = b"", last[0][0] + b"\0" if last else b""
+        while begin < end and (
+            pairs := await self.read(RangeQuery(begin=begin, end=end, limit=WALK_KEYS, keys_only=True), WALK_PAUSE_S)
         ):
             keys = [key for key, _ in pairs]
             homes = [self._see(key) for key in keys] if _START in b"".join(keys) else [None]

@@ -2,6 +2,7 @@
 
 import json
 import time
+from types import SimpleNamespace
 
 import pytest
 from typer.testing import CliRunner
@@ -61,3 +62,13 @@ def test_a_later_format_is_left_alone(db, run):
     assert "upgrade kvorum" in run("discard", "mail", "--all", code=1)
     assert "it has 'mail'" in run("dead", "male", code=3)
     assert dict(db.items()) == keys
+
+
+async def test_dead_letters_end_while_jobs_keep_dying():
+    """A job dies before each page is read."""
+    numbers = iter(range(10))
+
+    async def dead(**_):
+        return [SimpleNamespace(id=str(next(numbers)))]
+
+    assert await queues._all_ids(SimpleNamespace(dead=dead)) == ["0"]

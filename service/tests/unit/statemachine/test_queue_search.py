@@ -67,3 +67,16 @@ async def test_each_home_of_one_group_is_seen(store, search):
     store.group(*(store.set(pack(key), b"1") for key in keys))
 
     assert search.homes == {pack(first), pack(second), pack((1, *first))}
+
+
+async def test_walk_ends_beside_a_writer_of_rising_keys(store, search, monkeypatch):
+    """A new last key comes before each read."""
+    homes, read, numbers = put(store, 1), search.read, iter(range(1000))
+
+    async def read_after_a_write(*arguments):
+        store.group(store.set(pack((2, next(numbers))), b"1"))
+        return await read(*arguments)
+
+    monkeypatch.setattr(search, "read", read_after_a_write)
+
+    assert await searched(search) == homes
