@@ -11,8 +11,8 @@ from kvorum_client.tables._errors import InventionError
 from kvorum_client.tables._json import to_text
 from kvorum_client.tables._members import members, model_gaps
 from kvorum_client.tables._order import sort_key
-from kvorum_client.tables._rows import NOTHING, Row, fields_json, sort_of
-from kvorum_client.tables._values import value_at
+from kvorum_client.tables._rows import ABSENT, NOTHING, Row, fields_json, sort_of
+from kvorum_client.tables._values import first_change, value_at
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -48,7 +48,7 @@ class Checks[R]:
         return record
 
     def _check_columns(self, record: R, columns: dict[str, Any], stored: bytes) -> None:
-        if self._watched.holders or not self._watched.defaults.keys() <= columns.keys():
+        if self._watched.holders or None in map(columns.get, self._watched.defaults):
             for gap in model_gaps(self._models, self._watched, record, columns, ()):
                 self._refuse(gap, record, Row.decode(stored) or NOTHING)
         for path in self._paths:
@@ -67,27 +67,35 @@ class Checks[R]:
 
     def reshaped(self, given: Row) -> R:
         """The record for the fields that a rewrite's function has returned. Factories may make its values."""
-        record = self.shape.read(to_text(given.fields))
+        try:
+            record = self.shape.read(to_text(given.fields))
+        except ValueError as error:
+            pass_on(error)
+            msg = f"the function of the rewrite must return other fields: {error}"
+            raise ValueError(msg) from None
         for gap in model_gaps(self._models, self._watched, record, given.fields, ()):
             if gap.alias:
                 self._refuse(gap, record, given)
         return record
 
     def _refuse(self, gap: Gap, record: R, row: Row) -> None:
-        if gap.is_made_up(members(row.fields), members(self.shape.dump(record))):
+        """Code may replace a stored None by a value, if it gives the same one each time."""
+        is_made_up = gap.is_made_up(members(row.fields), members(self.shape.dump(record)))
+        if is_made_up or first_change(record, self.shape.read(to_text(row.fields))):
             field = self.shape.spelt(gap.path)
             msg = (
-                f"it has {gap.alias!r} in place of {field!r}, and tables read no aliases. Rename it with rewrite"
+                f"it has {gap.alias!r} in place of {field!r}, and tables read no aliases. Rename that member in the"
+                " function of a rewrite"
                 if gap.alias
                 else f"it lacks {field!r}, and {self.shape.name} would make a value up. Give the field a constant"
-                " default, such as None, or store its values with rewrite before you call prepare"
+                " default, such as None. Or store its values before prepare, with a rewrite of a new name"
             )
             raise InventionError(msg)
 
     def must_sort_as_read(self, record: R, row: Row, paths: Iterable[str]) -> None:
         """Refuse a record that a lookup of its own values would not find."""
         if path := self.misread(record, row, paths):
-            msg = f"{self.shape.name} reads another {path!r} than its index has. Call prepare, or rewrite the table"
+            msg = f"{self.shape.name} reads another {path!r} than its index has. If prepare has run, rewrite the table"
             raise ValueError(msg)
 
     def misread(self, record: R, row: Row, paths: Iterable[str]) -> str | None:
@@ -107,10 +115,20 @@ class Checks[R]:
         return None
 
     def misread_row(self, row: Row, paths: Iterable[str]) -> str | None:
-        """Like `misread`, for the record that pydantic makes of a row. None if it makes none."""
+        """Like `misread`, for the record that pydantic makes of a row."""
+        record = self._read_if_possible(row)
+        return None if record is None else self.misread(record, row, paths)
+
+    def hidden_by_default(self, row: Row, completed: Row) -> str | None:
+        """A field that the class reads from an old name, and that would get the default of an index instead."""
+        if self._parser is None or (record := self._read_if_possible(row)) is None:
+            return None
+        paths = (".".join(gap.path) for gap in model_gaps(self._models, self._watched, record, row.fields, ()))
+        return next((path for path in paths if row.at(path) is ABSENT and completed.at(path) is not ABSENT), None)
+
+    def _read_if_possible(self, row: Row) -> R | None:
         try:
-            record = self.shape.read(to_text(row.fields))
+            return self.shape.read(to_text(row.fields))
         except ValueError as error:
             pass_on(error)
             return None
-        return self.misread(record, row, paths)

@@ -8,7 +8,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import is_same_json, to_text
 from kvorum_client.tables._members import has_default, members, unknown_member
 from kvorum_client.tables._paths import type_name
-from kvorum_client.tables._rows import ABSENT, NOTHING, Row
+from kvorum_client.tables._rows import ABSENT, NOTHING, Row, is_intact
 from kvorum_client.tables._values import first_change
 
 if TYPE_CHECKING:
@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from kvorum_client.tables._stored import Definition
 
 _WAY_OUT: Final = (
-    'does not know it. Keep such members with a nested pydantic model that has extra="allow", or remove them with'
-    " rewrite"
+    'does not know it. Keep such members with a nested pydantic model that has extra="allow", or remove them in the'
+    " function of a rewrite"
 )
 
 
@@ -37,16 +37,25 @@ class Columns[R]:
             return self._indexable(self._row, NOTHING)
         shared = self._row.fields.keys() & old.fields.keys()
         differing = sorted(name for name in shared if not is_same_json(self._row.fields[name], old.fields[name]))
-        unchanged = self._unchanged(differing, stored, old) if differing else []
+        unchanged = self._unchanged(differing, stored, old) if differing and is_intact(stored) else []
         return self._indexable(self._keeping(old, unchanged), old)
 
     def rewritten(self, given: Row) -> Row:
         """The row for the fields that a rewrite's function has returned. Columns with unknown members stay as given."""
         own, nested = self._row.fields, self._definition.nested
-        kept = [name for name in own if unknown_member(name, given.fields.get(name), own[name], nested)]
-        whole = self._indexable(self._keeping(given, kept), given)
-        if kept:  # such a column lacks what a factory has made
+        found = (unknown_member(name, given.fields.get(name), own[name], nested) for name in own)
+        if not (unknown := [*filter(None, found)]):
+            return self._indexable(self._keeping(given, []), given)
+        try:
+            whole = self._indexable(self._keeping(given, [path[0] for path in unknown]), given)
             self._checks.record(whole.encode())
+        except ValueError as error:
+            pass_on(error)
+            msg = (
+                f"{self._shape.name} must write {unknown[0][0]!r} anew, but does not know its member"
+                f" {unknown[0][-1]!r}. Remove that member in the function of the rewrite"
+            )
+            raise ValueError(msg) from error
         return whole
 
     def _unchanged(self, names: list[str], stored: bytes, old: Row) -> list[str]:
@@ -56,13 +65,10 @@ class Columns[R]:
         except ValueError as error:
             pass_on(error)
             unknown = (path for path in self._unknown_in_unreadable(old) if path[0] in names)
-            self._must_lose_nothing(unknown, "cannot read that record. Rewrite the table")
+            self._must_lose_nothing(unknown, "cannot read that record. Leave it to code that can")
             return []
-        same = [
-            name
-            for name in names
-            if first_change(getattr(self._record, name, ABSENT), getattr(read, name, None)) is None
-        ]
+        pairs = {name: (getattr(self._record, name, ABSENT), getattr(read, name, None)) for name in names}
+        same = [name for name in names if not first_change(*pairs[name], heeds_order=True)]
         self._must_lose_nothing(self._unknown(set(names).difference(same), read, old), _WAY_OUT)
         return same
 
@@ -131,8 +137,8 @@ class Columns[R]:
         completed = self._definition.completed(whole)
         if completed is not whole:
             before, after = (shape.read(to_text(each.fields), "ignore") for each in (whole, completed))
-            if (change := first_change(before, after)) is not None:
-                msg = f"the default of an index would change {shape.spelt(change)!r} of {shape.name}: drop that index"
+            if change := first_change(before, after):
+                msg = f"the default of an index would change {shape.spelt(change.path)!r}: drop that index"
                 raise ValueError(msg)
         for path in self._definition.types:
             if _agree(self._row, whole, path) and not self._sorts_as_read(path, completed, old):

@@ -56,7 +56,7 @@ def unknown_member(column: str, stored: Any, written: Any, nested: dict[str, lis
 
 
 class Gap(NamedTuple):
-    """A field that a stored object lacks, and for which the default is not the whole truth."""
+    """A field that a stored object lacks or has as None, and for which the default is not the whole truth."""
 
     path: Path
     alias: str | None
@@ -89,7 +89,9 @@ def model_gaps(models: dict[Any, Model], model: Model, value: Any, stored: Any, 
     for name, default in model.defaults.items():
         if name not in stored:
             alias = next(filter(stored.__contains__, model.aliases[name]), None)
-            if alias or first_change(default, getattr(value, name, default)) is not None:
+            if alias or first_change(default, getattr(value, name, default)):
                 yield Gap((*path, name), alias)
+        elif stored[name] is None and getattr(value, name, None) is not None:
+            yield Gap((*path, name), None)
     for name in model.holders:
         yield from gaps(models, getattr(value, name, None), stored.get(name), (*path, name))

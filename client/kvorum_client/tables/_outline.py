@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pydantic_core import SchemaValidator, core_schema
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import is_same_json, shown
 from kvorum_client.tables._rows import ABSENT
 from kvorum_client.tables._values import default_of, fields_of, is_constant
@@ -52,12 +53,10 @@ class Outline:
         self._root: Any = adapter.core_schema
         self._definitions = {node["ref"]: node for node in self._root.get("definitions", ())}
         self._all = self._below(self._root)
-        if any(node.get("now_op") == "future" for node in self._all):
-            msg = f"a FutureDatetime or FutureDate makes a {cls.__name__} unreadable later: use AwareDatetime or date"
-            raise TypeError(msg)
+        self._must_be_checkable(cls.__name__)
         self._nodes = {node["cls"]: node for node in _models(self._all)}
         self._columns = {name: self._below(field) for name, field in self._fields(self._root).items()}
-        self.models = {each: _model(each) for each in self._nodes}
+        self.models = {each: self._model(each) for each in self._nodes}
         for node in _models(self._all):
             self.models[node["cls"]].holders.update(self._holders(node))
         self.heeds_extras = any(map(_heeds_extras, self._all))
@@ -98,6 +97,40 @@ class Outline:
             return None
         schema = core_schema.definitions_schema(field["schema"], [*self._definitions.values()])
         return SchemaValidator(schema, self._nodes[cls].get("config"))
+
+    def _must_be_checkable(self, name: str) -> None:
+        """Refuse the types with which the rules of tables can't be kept."""
+        fields = {id(field["schema"]) for node in _models(self._all) for field in self._fields(node).values()}
+        for node in self._all:
+            if node.get("now_op") == "future":
+                msg = f"a FutureDatetime or FutureDate makes a {name} unreadable later: use AwareDatetime or date"
+            elif node.get("type") == "json" and self._has_fields(node):
+                msg = f"a table can't see the fields of a model in Json[...]: declare the model itself in {name}"
+            elif (id(node) not in fields and _makes_up(node)) or _is_renamed_key(node):
+                msg = f"a table can't check a factory or AliasChoices in a TypedDict or a tuple: use a model in {name}"
+            else:
+                continue
+            raise TypeError(msg)
+
+    def _has_fields(self, node: _Node) -> bool:
+        return any("fields" in inner for inner in self._below(node))
+
+    def _model(self, cls: Any) -> Model:
+        fields = fields_of(cls)
+        stored = {name: field for name, field in fields.items() if not field.exclude and field.init is not False}
+        aliases = {name: [each for each in _aliases(field) if each not in fields] for name, field in stored.items()}
+        return Model({name: self._default(cls, name, field) for name, field in stored.items()}, aliases, set())
+
+    def _default(self, cls: Any, name: str, field: FieldInfo) -> Any:
+        """A constant default as a read gives it."""
+        default = default_of(field)
+        is_validated = field.validate_default or _config(self._nodes[cls]).get("validate_default")
+        if default is not ABSENT and is_validated and (validator := self.validator(cls, name)):
+            try:
+                return validator.validate_python(default)
+            except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
+                pass_on(error)
+        return default
 
     def _holders(self, model: _Node) -> list[str]:
         return [name for name, field in self._fields(model).items() if _models(self._below(field))]
@@ -159,17 +192,16 @@ def _heeds_extras(node: _Node) -> bool:
     return node.get("type") == "union" or _config(node).get("extra_fields_behavior") == "allow"
 
 
+def _makes_up(node: _Node) -> bool:
+    return "default_factory" in node and not is_constant(node["default_factory"])
+
+
+def _is_renamed_key(node: _Node) -> bool:
+    return node.get("type") == "typed-dict-field" and isinstance(node.get("validation_alias"), list)
+
+
 def _is_changing(node: _Node) -> bool:
-    if "default_factory" in node and not is_constant(node["default_factory"]):
-        return True
-    return any(map({**_config(node), **node}.get, _CHANGING))
-
-
-def _model(cls: Any) -> Model:
-    fields = fields_of(cls)
-    stored = {name: field for name, field in fields.items() if not field.exclude and field.init is not False}
-    aliases = {name: [each for each in _aliases(field) if each not in fields] for name, field in stored.items()}
-    return Model({name: default_of(field) for name, field in stored.items()}, aliases, set())
+    return _makes_up(node) or any(map({**_config(node), **node}.get, _CHANGING))
 
 
 def _aliases(field: FieldInfo) -> list[Any]:

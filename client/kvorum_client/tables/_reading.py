@@ -8,7 +8,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._errors import UnreadableRecordError
 from kvorum_client.tables._order import sort_key
 from kvorum_client.tables._pages import Page
-from kvorum_client.tables._rows import Row
+from kvorum_client.tables._rows import Row, is_intact
 from kvorum_client.tables._values import value_at
 
 if TYPE_CHECKING:
@@ -62,6 +62,6 @@ class Reading[R]:
 
     def _is_orphan(self, entry: bytes, key: bytes, stored: bytes) -> bool:
         """Whether an entry has led to a record with other values. A damaged record may have any."""
-        if self._through is None or (row := Row.decode(stored)) is None:
+        if self._through is None or not is_intact(stored) or (row := Row.decode(stored)) is None:
             return False
         return not self._place.owns(self._through, entry, key, row)

@@ -73,6 +73,11 @@ class Row(NamedTuple):
 NOTHING: Final = Row({}, {})
 
 
+def is_intact(stored: bytes) -> bool:
+    """Whether a stored value ends as `Row.encode` ends it."""
+    return _SORT_BEGINS in stored
+
+
 def fields_json(stored: bytes) -> bytes:
     """The JSON of a stored row without its sort keys."""
     fields, found, _ = stored.rpartition(_SORT_BEGINS)

@@ -44,11 +44,14 @@ class Shape[R]:
             raise TypeError(msg)
         fields = self.dump(record, warnings="error")
         again = self._load(to_text(fields))
-        if (path := first_change(record, again)) is not None:
-            msg = (
-                f"the field {'.'.join(map(str, path))!r} of {self.name} would be read back with another type or value."
-                " Declare its exact type, not Any or a base class. It must not be excluded, have init=False,"
-                " be changed by a validator, or be a secret that pydantic writes as asterisks"
+        if change := first_change(record, again):
+            given, read = type(change.given).__name__, type(change.read).__name__
+            msg = f"the field {'.'.join(map(str, change.path))!r} of {self.name} would be read back " + (
+                "with another value. It must not be excluded, have init=False, be changed by a validator, or be a"
+                " secret that pydantic writes as asterisks"
+                if given == read
+                else f"as {read}, not as {given}. Give it a value of the type that it is read as, declare its exact"
+                " type, or tell the members of a union apart by a tag"
             )
             raise TypeError(msg)
         return again, Row(fields, dict(sort_keys(again, fields, "")))
@@ -78,7 +81,7 @@ class Shape[R]:
         except Exception as error:  # noqa: BLE001 - a validator may raise anything
             pass_on(error)
             why = type(error).__name__
-        msg = f"it does not fit {self.name} ({why}). Change the class, rewrite the table, or replace the record"
+        msg = f"it does not fit {self.name} ({why}). Change the class, or the record's fields"
         raise ValueError(msg)
 
     def spelt(self, path: Iterable[object]) -> str:

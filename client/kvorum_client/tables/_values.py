@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import dataclasses
 import functools
+import inspect
 from collections import deque
 from datetime import UTC, datetime
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumType
 from itertools import zip_longest
 from types import FunctionType, NoneType
-from typing import Any, Final, get_origin, get_type_hints
+from typing import Any, Final, NamedTuple, get_origin, get_type_hints
 
 from pydantic import BaseModel
 from pydantic.dataclasses import is_pydantic_dataclass, rebuild_dataclass
@@ -50,15 +51,28 @@ def default_of(field: FieldInfo) -> Any:
 
 
 def is_constant(factory: Any) -> bool:
-    """Whether a factory always gives the same: `list`, a model of constants, or a function that names nothing."""
+    """Whether a factory always gives the same: `list`, a model of constants, or a function of literals and those."""
     if isinstance(factory, FunctionType):
-        code = factory.__code__
-        has_inner_code = any(isinstance(each, type(code)) for each in code.co_consts)
-        return not (code.co_names or code.co_freevars or code.co_varnames or has_inner_code)
+        return _names_only_constants(factory)
     if is_model(factory):
         return all(default_of(field) is not ABSENT for field in fields_of(factory).values())
     cls = get_origin(factory) or factory
     return isinstance(cls, type) and cls.__module__ in ("builtins", "collections", "decimal")
+
+
+def _names_only_constants(function: FunctionType) -> bool:
+    """Such as ``lambda: [Role.USER]``. Any other attribute may be a method that reads the clock."""
+    code, found = function.__code__, inspect.getclosurevars(function)
+    if code.co_varnames or any(map(inspect.iscode, code.co_consts)):
+        return False
+    names = set(code.co_names)
+    for name, value in {**found.builtins, **found.globals, **found.nonlocals}.items():
+        if isinstance(value, EnumType):
+            names -= value.__members__.keys()
+        elif not isinstance(value, type) or not is_constant(value):
+            return False
+        names.discard(name)
+    return not names
 
 
 def value_at(record: Any, path: str) -> Any:
@@ -70,16 +84,26 @@ def value_at(record: Any, path: str) -> Any:
     return record
 
 
-def first_change(given: Any, read: Any) -> list[object] | None:
-    """The path to the first value that was read back with another type or value, or None."""
+class Change(NamedTuple):
+    """A value that was read back as another one."""
+
+    path: tuple[object, ...]
+    given: Any
+    read: Any
+
+
+def first_change(given: Any, read: Any, *, heeds_order: bool = False) -> Change | None:
+    """The first difference in a type or a value. The order of a dict counts only with ``heeds_order``."""
     if given is read:
         return None
     pairs = _pairs(given, read) if type(given) is type(read) and type(given) not in _PLAIN else None
     if pairs is None:
-        return None if _is_same(given, read) else []
+        return None if _is_same(given, read) else Change((), given, read)
+    if heeds_order and isinstance(given, dict):
+        pairs.append(("order", [*given], [*read]))
     for name, before, after in pairs:
-        if (path := first_change(before, after)) is not None:
-            return [name, *path]
+        if change := first_change(before, after, heeds_order=heeds_order):
+            return change._replace(path=(name, *change.path))
     return None
 
 

@@ -13,7 +13,7 @@ from kvorum_client.errors import ConflictError, InvalidRequestError
 from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tables._errors import InventionError, NotPreparedError
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
-from kvorum_client.tables._rows import DAMAGED, Row
+from kvorum_client.tables._rows import DAMAGED, Row, is_intact
 from kvorum_client.tables._stored import INDEXES_MAX, Definition, Write, pointed, pointer
 from kvorum_client.tuples import pack, unpack
 
@@ -110,8 +110,8 @@ class Walk(ABC):
     A batch conflicts only with writes to the records that it changes.
     """
 
-    def __init__(self, db: AsyncDatabase, place: Place, name: bytes) -> None:
-        self._db, self._place, self._name = db, place, name
+    def __init__(self, db: AsyncDatabase, place: Place, name: bytes, checks: Checks[Any]) -> None:
+        self._db, self._place, self._name, self._checks = db, place, name, checks
         self._progress = place.walks + name
         self._tried: tuple[bytes, int] | None = None
         """Where the last attempt began, and how many records it took."""
@@ -182,8 +182,19 @@ class Walk(ABC):
 
     def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
         """What to do for one record. A damaged one has nothing that an index could take."""
-        old = Row.decode(stored)
-        return None if old is None else Write(key, old, definition.completed(old))
+        if not is_intact(stored) or (old := Row.decode(stored)) is None:
+            return None
+        new = definition.completed(old)
+        if new is not old and (path := self._checks.hidden_by_default(old, new)):
+            raise self._not_indexable(key, path)
+        return Write(key, old, new)
+
+    def _not_indexable(self, key: bytes, path: str) -> ValueError:
+        """No lookup would find a record that the class reads with another value than its writer had."""
+        return ValueError(
+            f"the record {unpack(key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
+            " the class reads another type or value than was stored. Rewrite the table first"
+        )
 
     @abstractmethod
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool: ...
@@ -199,10 +210,6 @@ class Walk(ABC):
 
 class Fill(Walk):
     """Gives the records that are older than an index their entries. Its name is that of the index."""
-
-    def __init__(self, db: AsyncDatabase, place: Place, name: bytes, checks: Checks[Any]) -> None:
-        super().__init__(db, place, name)
-        self._checks = checks
 
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the definition tells
         if self._name not in definition.indexes:
@@ -236,23 +243,23 @@ class Fill(Walk):
         await place.write(tr, definition.indexes.values(), whole, {})
 
     def _must_sort_as_read(self, spec: Spec, writes: list[Write]) -> None:
-        """No lookup would find a record that the class reads with another value than its writer had."""
         for write in writes:
             if write.new and (path := self._checks.misread_row(write.new, spec.fields)):
-                msg = (
-                    f"the record {unpack(write.key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
-                    " the class reads another type or value than was stored. Rewrite the table first"
-                )
-                raise ValueError(msg)
+                raise self._not_indexable(write.key, path)
 
 
 class Rewrite(Walk):
     """Replaces each row by what a function makes of it."""
 
     def __init__(
-        self, db: AsyncDatabase, place: Place, name: str, change: Callable[[Definition, bytes, Row], Row]
+        self,
+        db: AsyncDatabase,
+        place: Place,
+        name: str,
+        checks: Checks[Any],
+        change: Callable[[Definition, bytes, Row], Row],
     ) -> None:
-        super().__init__(db, place, pack(("rewrite", name)))
+        super().__init__(db, place, pack(("rewrite", name)), checks)
         self._change = change
 
     def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
@@ -275,8 +282,8 @@ class Rewrite(Walk):
 class Complete(Walk):
     """Writes the defaults that `declare` has added to stored indexes into the records that lack them."""
 
-    def __init__(self, db: AsyncDatabase, place: Place) -> None:
-        super().__init__(db, place, _DEFAULTS)
+    def __init__(self, db: AsyncDatabase, place: Place, checks: Checks[Any]) -> None:
+        super().__init__(db, place, _DEFAULTS, checks)
 
     def _is_over(self, definition: Definition, progress: bytes | None) -> bool:  # noqa: ARG002 - the progress tells
         return progress is None

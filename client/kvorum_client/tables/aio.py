@@ -19,7 +19,6 @@ from kvorum_client.database import (
     ReadTransaction,
     transactional,
 )
-from kvorum_client.database.transactions.pending import to_await
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tables import _walks
 from kvorum_client.tables._errors import DuplicateError
@@ -71,7 +70,7 @@ class AsyncTable[R]:
         """Declare the table and its indexes, and fill the new ones. See `Table.prepare`."""
         place, specs = self._place(_database(db)), [*self._records.specs.values()]
         stored = await db.run(lambda tr: _walks.declare(tr.client, place, specs, self._records.checks()))
-        await _walks.Complete(db, place).run()
+        await _walks.Complete(db, place, self._records.checks()).run()
         for spec in specs:
             if not stored.indexes[spec.name].filled:
                 await self._fill(db, place, stored.indexes[spec.name])
@@ -139,7 +138,8 @@ class AsyncTable[R]:
         """Pass the fields of each record through ``change``, an ordinary function. See `Table.rewrite`."""
         place, name = self._place(_database(db)), _text("name", name)
         await db.run(lambda tr: _walks.declare_if_new(tr.client, place))
-        await _walks.Rewrite(db, place, name, functools.partial(self._records.rewritten, change)).run()
+        rewritten = functools.partial(self._records.rewritten, change)
+        await _walks.Rewrite(db, place, name, self._records.checks(), rewritten).run()
 
     async def _fill(self, db: AsyncDatabase, place: Place, index: Spec) -> None:
         try:
@@ -198,8 +198,8 @@ class AsyncTable[R]:
 class AsyncIndex[R]:
     """An index of an `AsyncTable`. This is `Index` with calls to await."""
 
-    def __init__(self, table: AsyncTable[R], spec: Spec, lookups: list[Lookup]) -> None:
-        self._table, self._spec, self._lookups = table, spec, lookups
+    def __init__(self, table: AsyncTable[R], spec: Spec, kinds: list[Lookup]) -> None:
+        self._table, self._spec, self._lookups = table, spec, kinds
 
     @inspect.markcoroutinefunction
     def get(self, db: _ReadSource, *values: object) -> Coroutine[Any, Any, R | None]:
@@ -278,17 +278,14 @@ async def _first(tr: Reads, place: Place, keys: list[bytes]) -> tuple[bytes | No
 
 def _read[T](db: _ReadSource, work: Callable[[Reads], Awaitable[T]]) -> Coroutine[Any, Any, T]:
     """Do the reads of a call in one transaction, or through the snapshot of one."""
-    return _in_transaction(db, work) if isinstance(db, _Source) else _in_snapshot(db._reads, work)
+    if isinstance(db, _Source):
+        return _in_transaction(db, work, is_snapshot=False)
+    return _in_transaction(db._whole, work, is_snapshot=True)
 
 
 @transactional
-async def _in_transaction[T](tr: AsyncTransaction, work: Callable[[Reads], Awaitable[T]]) -> T:
-    return await work(tr.client)
-
-
-@to_await
-async def _in_snapshot[T](snapshot: Reads, work: Callable[[Reads], Awaitable[T]]) -> T:
-    return await work(snapshot)
+async def _in_transaction[T](tr: AsyncTransaction, work: Callable[[Reads], Awaitable[T]], *, is_snapshot: bool) -> T:
+    return await work(tr.client.snapshot if is_snapshot else tr.client)
 
 
 async def _count(db: _ReadSource, place: Place, span: Span, through: Spec | None) -> int:

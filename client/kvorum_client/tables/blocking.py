@@ -206,7 +206,7 @@ def _run[T](db: Database | ReadTransaction, call: Callable[[Any], Coroutine[Any,
     if isinstance(db, Transaction):
         return db._run_step(call)  # noqa: SLF001 - of this package
     if isinstance(db, ReadTransaction):
-        return db._thread.run(call(db._reads))  # noqa: SLF001 - of this package
+        return Transaction(db._reads._whole, db._thread)._run_step(lambda tr: call(tr.snapshot))  # noqa: SLF001 - as above
     bridge = Bridge(db)
     return bridge.run(call(bridge.db))
 

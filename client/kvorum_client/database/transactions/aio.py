@@ -33,6 +33,9 @@ if TYPE_CHECKING:
 class AsyncReadTransaction:
     """The read methods of a transaction. Reads can cause conflicts, except those made through ``tr.snapshot``."""
 
+    _whole: AsyncTransaction
+    """For a snapshot, its transaction. A call with several reads takes its turn there."""
+
     def __init__(self, reads: ClientTransaction | SnapshotReads, space: Subspace, codec: Codec) -> None:
         self._reads = reads
         self.space = space
@@ -91,7 +94,9 @@ class AsyncTransaction(AsyncReadTransaction):
     @property
     def snapshot(self) -> AsyncReadTransaction:
         """Snapshot reads: they see the same data as other reads of the transaction, but cause no conflicts."""
-        return AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
+        view = AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
+        view._whole = self  # noqa: SLF001 - of its base class
+        return view
 
     @to_await
     async def exists(self, key: Key) -> bool:

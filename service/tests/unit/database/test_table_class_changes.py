@@ -1,12 +1,12 @@
 """A class that changes gets exact indexes or a refusal, and running code goes on."""
 
 import itertools
-from dataclasses import dataclass, make_dataclass
+from dataclasses import dataclass, field, make_dataclass, replace
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from enum import Enum, StrEnum
 from typing import Annotated, Any, Literal, NamedTuple, TypedDict
-from uuid import UUID
+from uuid import UUID, uuid4
 
 import pytest
 from pydantic import (
@@ -503,7 +503,7 @@ def test_forbidden_member_changes_the_reading_of_no_other_column(db):
 
 def test_rename_by_the_manual_loses_no_write_of_two_releases_that_run_together(db):
     """Each release has its fields, the one that it reads, and those that it writes."""
-    both = [("customer", str, ""), ("buyer", str, "")]
+    both = [("customer", str | None, None), ("buyer", str | None, None)]
     releases = [
         (version(("customer", str)), "customer", ["customer"]),
         (version(*both), "customer", ["customer", "buyer"]),
@@ -520,3 +520,26 @@ def test_rename_by_the_manual_loses_no_write_of_two_releases_that_run_together(d
             (table, _), *_ = releases[1]
             table.rewrite(db, "copy", lambda fields: fields | {"buyer": fields["customer"]})
             assert table.get(db, 1).buyer == name
+
+
+def test_new_order_of_a_dict_is_a_change(db):
+    """The stored column differs anyway, because its items lack a default."""
+    (old, old_cls), (new, _) = (version(("homes", dict[str, cls])) for cls in (Short, Full))
+    old.prepare(db)
+    old.put(db, old_cls(1, {"a": Short("a"), "b": Short("b")}))
+    new.update(db, 1, lambda thing: replace(thing, homes=dict(reversed(thing.homes.items()))))
+
+    assert [*new.get(db, 1).homes] == ["b", "a"]
+
+
+def test_rewrite_names_the_member_that_keeps_it_from_storing_a_factory_value(db):
+    """The nested model has lost one field, and gained another."""
+    home = make_dataclass("Home", [("city", str), ("token", UUID, field(default_factory=uuid4))])
+    (old, old_cls), (new, _) = (version(("home", cls)) for cls in (Full, home))
+    old.prepare(db)
+    old.put(db, old_cls(1, Full("a", "1")))
+    with pytest.raises(ValueError, match="does not know its member 'zip'"):
+        new.rewrite(db, "fill", dict)
+
+    new.rewrite(db, "fill", lambda fields: fields | {"home": {"city": fields["home"]["city"]}})
+    assert new.get(db, 1) == new.get(db, 1)

@@ -4,6 +4,8 @@ import itertools
 import pickle
 from dataclasses import dataclass, field, make_dataclass
 from datetime import date
+from decimal import Decimal
+from enum import Enum
 from typing import Annotated
 from uuid import UUID, uuid4
 
@@ -17,6 +19,14 @@ import kvorum
 class User:
     id: int
     name: str
+
+
+class Role(Enum):
+    USER = "user"
+
+    @classmethod
+    def any(cls):
+        return cls.USER
 
 
 @dataclass
@@ -47,7 +57,14 @@ def users_with(annotation, default, **namespace):
 
 
 @pytest.mark.parametrize(
-    ("annotation", "factory"), [(list[str], list), (list[str], lambda: ["user"]), (Home, Home), (int, int)]
+    ("annotation", "factory"),
+    [
+        (list[str], list),
+        (list[str], lambda: ["user"]),
+        (list[Role], lambda: [Role.USER]),
+        (Decimal, lambda: Decimal("0.5")),
+        (Home, Home),
+    ],
 )
 def test_factory_of_a_constant_is_a_default(db, annotation, factory):
     """Each read gets a value of its own."""
@@ -55,6 +72,26 @@ def test_factory_of_a_constant_is_a_default(db, annotation, factory):
     users.prepare(db)
 
     assert users.get(db, 1) == cls(1, "s3cret")
+
+
+def test_default_is_constant_after_its_validation(db):
+    """Pydantic converts this one."""
+    price = pydantic.Field("1.5", validate_default=True)
+    users = kvorum.Table("user", pydantic.create_model("Newer", id=int, price=(Decimal, price)), key="id")
+
+    assert users.get(db, 1).price == Decimal("1.5")
+
+
+def test_code_may_replace_a_stored_none_only_by_the_same_value_each_time(db):
+    """An earlier release has stored None."""
+    earlier, cls = users_with(str | None, None)
+    earlier.put(db, cls(1, "ana"))
+    steady, _ = users_with(str | None, None, __post_init__=fill)
+    random, _ = users_with(str | None, None, __post_init__=lambda self: setattr(self, "more", self.more or uuid4().hex))
+
+    assert steady.get(db, 1).more == "ANA"
+    with pytest.raises(kvorum.UnreadableRecordError, match="lacks 'more'"):
+        random.get(db, 1)
 
 
 def fill(self):
@@ -65,6 +102,7 @@ def fill(self):
     "newer",
     [
         lambda: users_with(UUID, field(default_factory=uuid4)),
+        lambda: users_with(Role, field(default_factory=lambda: Role.any())),  # noqa: PLW0108 - a lambda's names count
         lambda: users_with(date, field(default_factory=date.today)),
         lambda: users_with(int, field(default_factory=itertools.count().__next__)),
         lambda: users_with(str | None, None, __post_init__=fill),
@@ -103,6 +141,30 @@ def test_alias_of_an_old_name_stops_reads_and_a_rewrite_that_would_store_the_def
 
     users.rewrite(db, "rename", lambda fields: {"login": fields.pop("name", ""), **fields})
     assert users.get(db, 2).login == "bo"
+
+
+@pytest.mark.parametrize("by_alias", [False, True])
+def test_default_of_an_index_does_not_hide_a_renamed_value(db, by_alias):
+    """The first record has the new name already, so only the filling sees the old one."""
+
+    class Newer(pydantic.BaseModel):
+        id: int
+        login: str = pydantic.Field("", validation_alias=pydantic.AliasChoices("login", "name") if by_alias else None)
+
+        @pydantic.model_validator(mode="before")
+        @classmethod
+        def rename(cls, given):
+            return given if by_alias else {"login": given.get("name", ""), **given}
+
+    users = kvorum.Table("user", Newer, key="id")
+    users.put(db, Newer(id=1, login="ana"))
+    by_login = users.index("login")
+    with pytest.raises(ValueError, match=r"record 2 .* Rewrite the table first"):
+        users.prepare(db)
+
+    users.rewrite(db, "rename", lambda fields: {"login": fields.pop("name", ""), **fields})
+    users.prepare(db)
+    assert by_login.page(db, "bo").items == [Newer(id=2, login="bo")]
 
 
 def test_default_behind_a_union_is_never_written_into_another_member(db):
@@ -146,7 +208,7 @@ def test_error_names_the_record_but_shows_no_value(db, validator):
         assert "s3cret" not in f"{error} {error.__cause__} {error.__context__}"
 
 
-@pytest.mark.parametrize("damage", [b"", b"\xff", b"[1]", b'{"id": 1, "name": "s3cret"}', b'{"id":1,"$sort":7}'])
+@pytest.mark.parametrize("damage", [b"", b"\xff", b"[1]", b'{"id": 1, "name": {"s3cret": 1}}', b'{"id":1,"$sort":7}'])
 @pytest.mark.parametrize("unique", [False, True])
 def test_damaged_record_is_listed_replaced_and_deleted(db, damage, unique):
     """It stops no new index either."""

@@ -5,7 +5,7 @@ import math
 from dataclasses import dataclass, field, make_dataclass
 from datetime import UTC, date, datetime
 from decimal import Decimal
-from typing import Annotated, Any, Literal, NewType
+from typing import Annotated, Any, Literal, NamedTuple, NewType, TypedDict
 from uuid import UUID, uuid4
 from zoneinfo import ZoneInfo
 
@@ -225,10 +225,24 @@ def test_forward_reference_has_its_type_before_the_first_record_is_made(db):
     assert db.get(("thing", "definition"))["types"] == {"id": "other", "late": "number"}
 
 
-def test_type_that_time_makes_invalid_is_refused():
+Made = Annotated[UUID, pydantic.Field(default_factory=uuid4)]
+Renamed = Annotated[int, pydantic.Field(validation_alias=pydantic.AliasChoices("new", "old"))]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "way_out"),
+    [
+        (model(at=pydantic.FutureDatetime), "use AwareDatetime"),
+        (pydantic.Json[Pet], "declare the model itself"),
+        (TypedDict("Keyed", {"token": Made}), "use a model"),
+        (TypedDict("Keyed", {"new": Renamed}), "use a model"),
+        (NamedTuple("Pair", [("token", Made)]), "use a model"),
+    ],
+)
+def test_type_with_which_the_rules_cannot_hold_is_refused(annotation, way_out):
     """At any depth."""
-    with pytest.raises(TypeError, match="unreadable later: use AwareDatetime"):
-        kvorum.Table("thing", plain(slots=list[model(at=pydantic.FutureDatetime)]), key="id")
+    with pytest.raises(TypeError, match=way_out):
+        kvorum.Table("thing", plain(items=list[annotation]), key="id")
 
 
 def test_index_that_old_values_do_not_fit_leaves_running_code_writing(db):

@@ -157,3 +157,18 @@ async def test_hot_record_does_not_hold_up_the_filling(site):
 
     assert filling.done()
     assert await shop.unique.get(shop.dbs[0], 39) == New(1, 39)
+
+
+@simulated
+async def test_page_through_a_snapshot_takes_its_turn(site):
+    """The update would otherwise move the record between the page's two reads."""
+    db, shop = site.connect("a"), Shop(site, 1)
+    await shop.new.prepare(db)
+    await shop.new.put(db, New(1, 1))
+
+    async def body(tr):
+        await shop.new.put(tr, New(1, 2))
+        return await asyncio.gather(shop.by_price.page(tr.snapshot), shop.new.put(tr, New(1, 2, Decimal(6))))
+
+    page, _ = await db.run(body)
+    assert page.items == [New(1, 2)]
