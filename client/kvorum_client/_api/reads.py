@@ -18,7 +18,7 @@ from kvorum_client._transactions.transaction import means_unknown_family
 from kvorum_client.errors import InvalidRequestError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterable
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
     from kvorum_client._base.arguments import Data
     from kvorum_client._calls.batches import Ask
@@ -197,9 +197,22 @@ class Reads:
         timeout_s: float | None = None,
     ) -> int:
         """Count the keys with begin <= key < end. The node scans the keys, but does not send them."""
+        return await self._counter(family, consistency, timeout_s)(begin, end)
+
+    def _counter(
+        self, family: str | None = None, consistency: str | None = None, timeout_s: float | None = None
+    ) -> Callable[[Data, Data | None], Awaitable[int]]:
+        """A `count` for several ranges, all from one snapshot."""
         ask, fields = self._reader(family, consistency, timeout_s)
-        pages = key_pages(ask, fields | _bounds(begin, end) | {"count_only": True}, None, one_moment=True)
-        return sum([page.count async for page in pages])
+
+        async def count(begin: Data, end: Data | None) -> int:
+            nonlocal fields
+            request = fields | _bounds(begin, end) | {"count_only": True}
+            pages = [page async for page in key_pages(ask, request, None, one_moment=True)]
+            fields = {"column_family": family, "read_version": pages[0].read_version}
+            return sum(page.count for page in pages)
+
+        return count
 
     def _reader(
         self, family: str | None, consistency: str | None, timeout_s: float | None
@@ -267,6 +280,16 @@ class Reads:
         # The arguments are checked at once, not when the first page is wanted.
         request = self._range_request(begin, end, limit, reverse=reverse, family=family, consistency=consistency)
         return self._pages(request, limit, self._age(consistency, max_age_s))
+
+    def _scanner(self, max_age_s: float | None) -> Callable[..., AsyncIterator[list[KeyValue]]]:
+        """A `scan_pages` for several ranges. With an age, all are from one snapshot."""
+        request: dict[str, object] = {}  # keeps the version of its first page
+
+        def scan(begin: Data, end: Data, *, limit: int | None, reverse: bool) -> AsyncIterator[list[KeyValue]]:
+            request.update(self._range_request(begin, end, limit, reverse=reverse, family=None, consistency=None))
+            return self._pages(request, limit, self._age(None, max_age_s))
+
+        return scan
 
     def _range_request(
         self,

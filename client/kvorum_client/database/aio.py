@@ -37,6 +37,7 @@ from kvorum_client.database.values.given import (
     to_be_stamped,
     ttl_of,
 )
+from kvorum_client.database.values.selection import Selection
 from kvorum_client.database.values.swap import Swap, make_counter
 from kvorum_client.database.watches.changes import AsyncChanges
 from kvorum_client.database.watches.commits import AsyncCommits
@@ -326,7 +327,7 @@ class AsyncDatabase:
 
         Args:
             start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
-            begin: The lower bound of the keys, inclusive.
+            begin: The lower bound of the keys, inclusive. A number in a bound goes by value, for integers and floats.
             end: The upper bound of the keys, exclusive.
             prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
                 ``("user", "ana")``.
@@ -334,8 +335,8 @@ class AsyncDatabase:
             reverse: Iterate in descending key order.
             max_age: Seconds by which the pairs may be stale, as for `get`.
         """
-        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        async for page in self.client.scan_pages(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
+        scan = self.client._scanner(age_of(max_age))  # noqa: SLF001 - of this package
+        async for page in Selection(self.space, start, begin, end, prefix).pages(scan, limit=limit, reverse=reverse):
             for pair in decode_page(self.space, self.codec, page, start):
                 yield pair
 
@@ -350,14 +351,14 @@ class AsyncDatabase:
         reverse: bool = False,
     ) -> AsyncGenerator[Any]:
         """Iterate over the keys that `items` selects, without fetching values."""
-        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        async for page in self.client.scan_key_pages(*span, limit=limit, reverse=reverse):
+        selection = Selection(self.space, start, begin, end, prefix)
+        async for page in selection.pages(self.client.scan_key_pages, limit=limit, reverse=reverse):
             for key in decode_keys(self.space, page, start):
                 yield key
 
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """Count the keys that `items` selects, in one snapshot. A node scans them."""
-        return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+        return await Selection(self.space, start, begin, end, prefix).count(self.client._counter())  # noqa: SLF001 - of this package
 
     async def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
         """Atomically delete all keys that `items` selects, however many. Refuses a bound that is None or empty."""

@@ -19,6 +19,7 @@ from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
 from kvorum_client.database.values.codecs import decode_keys, decode_page, decode_value, encode_pairs, encode_value
 from kvorum_client.database.values.given import age_of, keys_of, lifetime, pairs_of, timeout_of
+from kvorum_client.database.values.selection import Selection
 from kvorum_client.database.values.swap import Swap
 from kvorum_client.database.watches.blocking_changes import Changes
 from kvorum_client.database.watches.blocking_commits import Commits
@@ -275,7 +276,7 @@ class Database:
 
         Args:
             start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
-            begin: The lower bound of the keys, inclusive.
+            begin: The lower bound of the keys, inclusive. A number in a bound goes by value, for integers and floats.
             end: The upper bound of the keys, exclusive.
             prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
                 ``("user", "ana")``.
@@ -284,8 +285,8 @@ class Database:
             max_age: Seconds by which the pairs may be stale, as for `get`.
         """
         db = self.db
-        span = db.space.range(start, begin=begin, end=end, prefix=prefix)
-        for page in self._steps(db.client.scan_pages(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age))):
+        selection, scan = Selection(db.space, start, begin, end, prefix), db.client._scanner(age_of(max_age))  # noqa: SLF001 - of this package
+        for page in self._steps(selection.pages(scan, limit=limit, reverse=reverse)):
             yield from decode_page(db.space, db.codec, page, start)
 
     def keys(
@@ -300,8 +301,8 @@ class Database:
     ) -> Iterator[Any]:
         """Iterate over the keys that `items` selects, without fetching values."""
         db = self.db
-        span = db.space.range(start, begin=begin, end=end, prefix=prefix)
-        for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
+        selection = Selection(db.space, start, begin, end, prefix)
+        for page in self._steps(selection.pages(db.client.scan_key_pages, limit=limit, reverse=reverse)):
             yield from decode_keys(db.space, page, start)
 
     def _steps[T](self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:

@@ -17,6 +17,7 @@ from kvorum_client.database.values.codecs import (
     must_count,
 )
 from kvorum_client.database.values.given import bounds_to_clear, keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
+from kvorum_client.database.values.selection import Selection
 from kvorum_client.database.values.swap import Swap
 
 if TYPE_CHECKING:
@@ -59,8 +60,8 @@ class AsyncReadTransaction:
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
         """Return the (key, value) pairs that `AsyncDatabase.items` selects, in key order."""
-        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
+        selection = Selection(self.space, start, begin, end, prefix)
+        pairs = await selection.listed(self._reads.get_range, limit=limit, reverse=reverse)
         return [*decode_page(self.space, self.codec, pairs, start)]
 
 
@@ -121,13 +122,15 @@ class AsyncTransaction(AsyncReadTransaction):
         reverse: bool = False,
     ) -> list[Any]:
         """Return the keys that `items` selects, without fetching values."""
-        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        return [*decode_keys(self.space, await self.client.get_keys(*span, limit=limit, reverse=reverse), start)]
+        selection = Selection(self.space, start, begin, end, prefix)
+        return [
+            *decode_keys(self.space, await selection.listed(self.client.get_keys, limit=limit, reverse=reverse), start)
+        ]
 
     @to_await
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """Count the keys that `items` selects."""
-        return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+        return await Selection(self.space, start, begin, end, prefix).count(self.client.count)
 
     @writes_if_awaited
     async def set_if_absent(
@@ -220,7 +223,8 @@ class AsyncTransaction(AsyncReadTransaction):
 
     def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
         """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
-        self.client.clear_range(*self.space.range(start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)))
+        for span in Selection(self.space, start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)).spans():
+            self.client.clear_range(*span)
 
     def cancel(self) -> None:
         """Cancel the transaction: none of its writes is committed."""
