@@ -76,22 +76,7 @@ class Bridge:
         thread = self.thread
         if thread.selector is not None:
             return thread.run(work)
-        task, errands = thread.call(_begin(work))  # beside gevent, and on Windows
-        try:
-            while (errand := thread.call(errands.get())) is not None:
-                function, answer = errand
-                try:
-                    outcome: tuple[Any, BaseException | None] = function(), None
-                except BaseException as problem:  # noqa: BLE001 - raised in the logic
-                    outcome = None, problem
-                thread.loop.call_soon_threadsafe(_answer, answer, outcome)
-        except BaseException:
-            thread.call(_cancel(task))
-            raise
-        result, raised = task.result()
-        if raised is not None:
-            raise raised
-        return cast("T", result)
+        return drive_on_loop(thread, work)  # beside gevent, and on Windows
 
     def handler[T](self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
         """
@@ -121,6 +106,26 @@ class Bridge:
                 here.host = host
 
         return awaited
+
+
+def drive_on_loop[T](thread: LoopThread, work: Coroutine[Any, Any, T]) -> T:
+    """Like `Bridge.drive`, for a coroutine that needs a real task on the event loop."""
+    task, errands = thread.call(_begin(work))
+    try:
+        while (errand := thread.call(errands.get())) is not None:
+            function, answer = errand
+            try:
+                outcome: tuple[Any, BaseException | None] = function(), None
+            except BaseException as problem:  # noqa: BLE001 - raised in the logic
+                outcome = None, problem
+            thread.loop.call_soon_threadsafe(_answer, answer, outcome)
+    except BaseException:
+        thread.call(_cancel(task))
+        raise
+    result, raised = task.result()
+    if raised is not None:
+        raise raised
+    return cast("T", result)
 
 
 async def _outcome[T](work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | None]:

@@ -68,7 +68,7 @@ SYNC_S = 0.03
 class Reruns(TaskWorkers):
     """Beside the other jobs, transactions make changes and enqueue under one key; some of those jobs are cancelled."""
 
-    rerun = True
+    rerun = None
 
     def _open(self, place):
         app = super()._open(place)
@@ -163,7 +163,7 @@ def test_bug_of_tasks_is_noticed(bug):
 
 
 @pytest.mark.extended
-def test_each_change_gets_a_run_with_rerun_and_not_with_a_key_alone(monkeypatch):
+def test_each_change_gets_a_run_unless_rerun_is_off(monkeypatch):
     """While workers are struck, and jobs fail and are cancelled."""
     aim = Aim("got no run", Odds(tasks=("free",), batches=(1,), groups=Groups(pauses_s=(3,))), strikes=3)
     assert violation(0, aim, Reruns) == ""

@@ -117,8 +117,8 @@ class Task[**P, R]:
             tr: A transaction; the job is enqueued if and when that transaction commits.
             delay: Seconds before the job may run. A negative delay counts as 0.
             at: The earliest time at which the job may run: a datetime with a time zone, or a Unix timestamp.
-            key: A deduplication key. While a job of this task with this key is unfinished, enqueuing returns that job
-                and adds none. That job itself may enqueue its successor.
+            key: A deduplication key. While a job of this task with this key waits, enqueuing returns that job and adds
+                none. While it runs, enqueuing adds one successor, which further calls return.
             priority: The job's priority, overriding the task's.
             queue: The name of the job's queue, overriding the task's.
             meta: A small JSON object, stored as `JobInfo.meta`.
@@ -126,7 +126,7 @@ class Task[**P, R]:
                 through `current_job`.
             expires: The deadline for the job to start: seconds after the enqueue, or a datetime with a time zone.
             timeout: Seconds after which an attempt is stopped, overriding the task's timeout.
-            rerun: With ``key``: if that job is running, add one that runs after it. Further calls return the new job.
+            rerun: With ``key``. If False, a running job gets no successor, unless it enqueues one itself.
         """
         given: dict[str, tuple[Any, Callable[[Any], object]]] = {
             "at": (at, _moment),
@@ -443,8 +443,9 @@ class Tasks(ScheduleCalls):
         The values are set before the hooks of ``around`` run. They pass on to the jobs that the job enqueues, and to
         its failure hooks.
 
-        All values share one dict, `JobInfo.context`. A value that is not JSON, such as a UUID, arrives as text. If
-        ``source()`` raises, the error is logged, and the job is enqueued without that function's values.
+        All values share one dict, `JobInfo.context`. Enqueuing raises TypeError if JSON would change a value, as it
+        would a UUID, a set or a tuple. If ``source()`` raises, the error is logged, and the job is enqueued without
+        that function's values.
         """
         self.hooks.carry(source, bind)
 
@@ -635,7 +636,7 @@ def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) 
 
 def _behind(using: Mapping[str, Any]) -> Record:
     """The job that may hand its key on to a new one."""
-    if using.get("rerun"):
+    if using.get("rerun", True):
         return {"behind": ANY_RUNNING}
     return {} if (caller := current.get()) is None else {"behind": caller.id}
 

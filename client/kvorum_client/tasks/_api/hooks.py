@@ -76,11 +76,12 @@ class Hooks:
                 context[name] = value
         if not context:
             return {}
-        if len(text := json.dumps(context, default=str)) > CONTEXT_BYTES_MAX:
+        context = {name: _copied(name, value) for name, value in context.items()}
+        if len(text := json.dumps(context)) > CONTEXT_BYTES_MAX:
             largest = max(context, key=lambda name: len(str(context[name])))
             msg = f"a job's context may have {CONTEXT_BYTES_MAX} bytes, not {len(text)}; most are in {largest!r}"
             raise ValueError(msg)
-        return {"context": json.loads(text)}
+        return {"context": context}
 
     def bind(self, context: dict[str, Any], undo: contextlib.ExitStack) -> None:
         """Give an attempt the context of its caller."""
@@ -117,6 +118,15 @@ class Hooks:
             for hook in _of_kind(self.stops[::-1], is_async=True):
                 with _stopping(hook):
                     await hook()
+
+
+def _copied(name: object, value: object) -> object:
+    """A carried value as its job gets it. Equality would miss an enum that has become text."""
+    with contextlib.suppress(TypeError, ValueError):
+        if isinstance(name, str) and repr(copy := json.loads(json.dumps(value))) == repr(value):
+            return copy
+    msg = f"app.carry cannot pass {name!r}, since JSON would change this {type(value).__name__}"
+    raise TypeError(msg + ": give carry two functions that convert it, as by str(...) or list(...), and back")
 
 
 def _of_kind(hooks: list[Callable[[], Any]], *, is_async: bool) -> list[Callable[[], Any]]:

@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import itertools
 import math
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,6 +16,7 @@ from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import JobLostError
 from kvorum_client._jobs.tracebacks import describe
 from kvorum_client.database import KvorumError, TooLargeError
+from kvorum_client.database.bridge import drive_on_loop
 from kvorum_client.recipes.stop import watch_task
 from kvorum_client.tasks._api.handles import JobFailedError
 from kvorum_client.tasks._attempt import progress, stopwatch
@@ -231,20 +233,33 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
     attempt = _Attempt(app, claim, bridge.db, clock.monotonic)
     if attempt.task is not None and attempt.task.is_async:
         return bridge.call(arun_job(app, claim, bridge.db, on_failure))
-    with (
-        attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt), on_failure),
-        contextlib.ExitStack() as hooks,
-    ):
+    with attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt), on_failure):
         task, args, kwargs = attempt.begin()
-        for manager in attempt.around():
-            if hasattr(manager, "__enter__") or not hasattr(manager, "__aenter__"):
-                hooks.enter_context(manager)
-        function = attempt.limited(task)
-        if task.takes_tr:
-            bridge.drive(attempt.commit(bridge.handler(lambda tr: function(tr, *args, **kwargs))))
-        else:
-            attempt.outcome = attempt.done(function(*args, **kwargs))
+
+        def call() -> None:
+            function = attempt.limited(task)
+            if task.takes_tr:
+                bridge.drive(attempt.commit(bridge.handler(lambda tr: function(tr, *args, **kwargs))))
+            else:
+                attempt.outcome = attempt.done(function(*args, **kwargs))
+
+        _call_within(bridge, attempt.around(), call)
     return attempt.outcome
+
+
+def _call_within(bridge: Bridge, managers: Iterator[Any], call: Callable[[], None]) -> None:
+    """Make a blocking call in this thread, inside of all context managers. Async ones run on the client's loop."""
+    with contextlib.ExitStack() as hooks:
+        for manager in managers:
+            if hasattr(manager, "__aenter__") and not hasattr(manager, "__enter__"):
+                return drive_on_loop(bridge.thread, _await_within(bridge, manager, managers, call))
+            hooks.enter_context(manager)
+        return call()
+
+
+async def _await_within(bridge: Bridge, manager: Any, inner: Iterator[Any], call: Callable[[], None]) -> None:
+    async with manager:
+        await bridge.handler(copy_context().run)(_call_within, bridge, inner, call)
 
 
 async def _unless_stopped(

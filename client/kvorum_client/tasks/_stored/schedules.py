@@ -141,6 +141,7 @@ class Schedule:
         """What `Store.put` needs; raises TypeError if the codec cannot write the arguments."""
         fields, arguments = self.task.job_for(*self._call, store.codec)
         fields.pop("trace", None)  # all jobs would share the trace of the worker's process
+        fields.pop("behind", None)  # a running job skips a due time too
         return fields, arguments
 
     def _brought_to(self, now: float, old: State, ended: float | None) -> State:

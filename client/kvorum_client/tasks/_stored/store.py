@@ -265,7 +265,8 @@ class Store(schema.Keys):
         """Whether the holder of a key gets a successor."""
         if behind != ANY_RUNNING:
             return holder["id"] == behind
-        tr.add_read_conflict_key(schema.JOB.key(self.space, holder["id"]))  # a claim may come before the commit
+        if holder["state"] != "running":  # a claim may come before the commit
+            tr.add_read_conflict_key(schema.JOB.key(self.space, holder["id"]))
         return holder["state"] == "running"
 
     async def _stand_for(self, tr: Transaction, holder: Record, wanted: Record) -> None:

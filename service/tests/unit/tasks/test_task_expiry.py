@@ -94,7 +94,7 @@ async def test_running_holder_lasts_as_long_after_a_deploy(site, expires, state)
     program = await Program(site, "a").work()
     holder = await program.plain.using(key="k", expires=2).aenqueue(1, 10)
     await asyncio.sleep(3)
-    assert (await program.plain.using(key="k", expires=expires).aenqueue(1)).id == holder.id
+    assert (await program.plain.using(key="k", rerun=False, expires=expires).aenqueue(1)).id == holder.id
     program.engine.stop(2)
     await program.running
     await Program(site, "b").work()

@@ -2,8 +2,10 @@
 
 import asyncio
 import contextlib
+import enum
 import signal
 import socket
+import threading
 import time
 import uuid
 from contextvars import ContextVar
@@ -31,7 +33,7 @@ def progress_keys(app):
     return app.connection.run(app.connection.db.client.run(lambda tr: tr.get_keys(*app.store.space.range("progress"))))
 
 
-def test_async_hooks_wrap_async_tasks_and_blocking_hooks_wrap_all(app, kvorum_tasks):
+def test_hooks_of_both_kinds_wrap_tasks_of_both_kinds(app, kvorum_tasks):
     """The first is outermost, and a run counts as one process."""
     seen = []
 
@@ -57,7 +59,62 @@ def test_async_hooks_wrap_async_tasks_and_blocking_hooks_wrap_all(app, kvorum_ta
 
     b.enqueue()
     assert [job.state for job in kvorum_tasks.run(app)] == ["done", "done"]
-    assert seen == ["start", "plain a", "plain ends", "plain b", "async b", "async ends", "plain ends", "stop"]
+    ends = "async ends", "plain ends"
+    assert seen == ["start", "plain a", "async a", *ends, "plain b", "async b", *ends, "stop"]
+
+
+@pytest.mark.parametrize("takes_tr", [False, True])
+def test_a_blocking_task_gets_what_async_hooks_set_and_they_get_its_exception(app, kvorum_tasks, takes_tr):
+    """It stays in its thread, where no loop runs, while the hooks' own tasks go on."""
+    seen, beat = [], threading.Event()
+
+    @contextlib.asynccontextmanager
+    async def append(job):
+        with request_id.set(f"{request_id.get()} {kvorum.current_job().task}"):
+            asyncio.get_running_loop().call_later(0.01, beat.set)
+            try:
+                yield
+            except KeyError:
+                seen.append(request_id.get())
+                raise
+
+    def work():
+        assert beat.wait(60)
+        seen.append((request_id.get(), threading.current_thread(), asyncio.run(asyncio.sleep(0, "own loop"))))
+        raise KeyError
+
+    app.around += [append, lambda _: request_id.set(f"{request_id.get()} and"), append]
+    app.task(name="w", attempts=1)((lambda tr: work()) if takes_tr else work).enqueue()
+    assert [job.error_type for job in kvorum_tasks.run(app)] == ["builtins.KeyError"]
+    assert seen == [("None w and w", threading.current_thread(), "own loop"), "None w and w", "None w"]
+    assert request_id.get() is None
+
+
+def test_an_async_hook_that_raises_keeps_a_blocking_task_from_running(app, kvorum_tasks):
+    """As a guard does."""
+
+    @contextlib.asynccontextmanager
+    async def guard(job):
+        yield job.meta["tenant"]
+
+    app.around.append(guard)
+    app.task(name="w", attempts=1)(lambda: app.db.set("ran", True)).using(meta={"a": 1}).enqueue()
+    assert ([job.error_type for job in kvorum_tasks.run(app)], app.db.get("ran")) == (["builtins.KeyError"], None)
+
+
+@pytest.mark.parametrize(
+    "value", [{"admin"}, uuid.UUID(int=7), (1, 2), [{7: 1}], {"a": enum.StrEnum("Role", "admin").admin}, b"x"], ids=repr
+)
+def test_a_value_that_json_would_change_is_not_carried(app, value):
+    """Neither from a variable nor from a function."""
+    app.carry(request_id)
+    app.carry(get_contextvars, bound_contextvars)
+    task = app.task(name="w")(lambda: None)
+    with request_id.set(value), pytest.raises(TypeError, match="'request_id'"):
+        task.enqueue()
+    with bound_contextvars(user=value), pytest.raises(TypeError, match="'user'"):
+        task.enqueue()
+    assert app.queue().stats().waiting == 0
 
 
 def test_each_dead_letter_gets_one_job_of_each_hook_and_a_hook_gets_none(app, kvorum_tasks):
@@ -99,7 +156,7 @@ def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks)
     """With a context variable and with structlog; too much of it stores nothing."""
     app.carry(request_id)
     app.carry(get_contextvars, bound_contextvars)
-    seen, user = {}, uuid.uuid4()
+    seen, user = {}, {"id": 7, "roles": ["ü", None, 1.5, True]}
 
     @app.task
     async def last(name):
@@ -115,7 +172,7 @@ def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks)
     request_id.reset(token)
     last.using(delay=60).enqueue("other")
     kvorum_tasks.run(app)
-    assert seen == {"inner": ("r1", str(user)), "other": (None, None)}
+    assert seen == {"inner": ("r1", user), "other": (None, None)}
     with bound_contextvars(body="x" * 2000), pytest.raises(ValueError, match=r"2000 bytes.*'body'"):
         first.enqueue()
     assert app.queue().stats().waiting == 0

@@ -77,7 +77,7 @@ async def test_key_goes_back_to_the_running_job_whose_successor_is_removed(site,
     await site.until(lambda: program.successors)
     (second,) = program.successors
     assert await (program.queue.apurge() if how == "purge" else second.acancel())
-    assert (await poll.using(key=7).aenqueue("third")).id == first.id
+    assert (await poll.using(key=7, rerun=False).aenqueue("third")).id == first.id
     if how == "cancel and retry":
         assert not await second.aretry()
     await first.aresult(20)
@@ -304,7 +304,7 @@ async def test_rerun_keeps_one_job_running_and_one_waiting(site, first_ends):
         if first_ends == "retried" and len(seen) == 1:
             raise OSError
 
-    _, task = (each.app.task(name="index")(index).using(key=7, rerun=True) for each in programs_)
+    _, task = (each.app.task(name="index")(index).using(key=7) for each in programs_)
     first = await task.aenqueue("first")
     assert (await task.aenqueue("joins the first")).id == first.id
     await programs_[0].work(slots=4)
@@ -334,7 +334,7 @@ async def test_rerun_notices_a_claim_before_its_commit(site):
 
     async def change(tr):
         tr.set("price", 12)
-        job = await index.using(tr=tr, key=7, rerun=True).aenqueue()
+        job = await index.using(tr=tr, key=7).aenqueue()
         if not read:
             await program.work()
             await asyncio.sleep(1)
@@ -351,7 +351,7 @@ async def test_rerun_notices_a_claim_before_its_commit(site):
 async def test_rerun_after_its_successor_is_gone_waits_again(site, how):
     """The running job has the key back, so the next call adds another successor."""
     program = await Program(site, "a").work(slots=4)
-    task = program.nap.using(key=7, rerun=True)
+    task = program.nap.using(key=7)
     await task.aenqueue("first", 20)
     await asyncio.sleep(1)
     gone = await task.using(expires=2 if how == "expire" else None).aenqueue("gone")
