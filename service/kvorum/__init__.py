@@ -27,7 +27,7 @@ _PACKAGES = (
     "kvorum_client.tasks",
     "kvorum_client.tables",
 )
-_FUNCTIONS = ("connect", "connect_async", "current_job", "report_progress", "transactional")
+_FUNCTIONS = ("connect", "connect_async", "current_job", "outside_transaction", "report_progress", "transactional")
 
 # An embedded node needs this module, which cannot be imported any more once the main thread has ended.
 with contextlib.suppress(RuntimeError):

@@ -17,6 +17,7 @@ from kvorum_client.database.locks.blocking import Lease, Lock
 from kvorum_client.database.locks.renewal import KeptLease
 from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncTransaction
 from kvorum_client.database.transactions.blocking import ReadTransaction, Transaction
+from kvorum_client.database.transactions.running import outside_transaction
 from kvorum_client.database.values.codecs import Codec
 from kvorum_client.database.watches.blocking_changes import Changes
 from kvorum_client.database.watches.blocking_commits import Commits
@@ -111,6 +112,7 @@ __all__ = [
     "WrongPortError",
     "connect",
     "connect_async",
+    "outside_transaction",
     "transactional",
 ]
 

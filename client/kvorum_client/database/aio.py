@@ -17,6 +17,7 @@ from kvorum_client.database.opening.owned import OwnedClient
 from kvorum_client.database.opening.url import parse
 from kvorum_client.database.transactions.aio import AsyncTransaction, _delete_all, _set_all
 from kvorum_client.database.transactions.pending import must_have_begun
+from kvorum_client.database.transactions.running import running
 from kvorum_client.database.values.codecs import (
     as_codec,
     decode_keys,
@@ -432,17 +433,18 @@ class AsyncDatabase:
             transaction.runs(body, may_skip_quorum=True)
             writes: list[Any] = []
             tr = AsyncTransaction(transaction, self.space, self.codec, writes=writes)
-            running: Any = body(tr)
-            if not inspect.isawaitable(running):
-                msg = f"{body!r} is no async function: write async def, or use connect"
-                raise TypeError(msg)
-            result: T = await running
-            if asyncio.iscoroutine(result):
-                result.close()
-                msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
-                raise TypeError(msg)
-            if transaction.has_open_steps:
-                await transaction.await_steps()
+            with running(tr):
+                call: Any = body(tr)
+                if not inspect.isawaitable(call):
+                    msg = f"{body!r} is no async function: write async def, or use connect"
+                    raise TypeError(msg)
+                result: T = await call
+                if asyncio.iscoroutine(result):
+                    result.close()
+                    msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
+                    raise TypeError(msg)
+                if transaction.has_open_steps:
+                    await transaction.await_steps()
             must_have_begun(writes)
             return result
 

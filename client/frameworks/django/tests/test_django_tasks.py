@@ -19,6 +19,7 @@ from django.test import TestCase, TransactionTestCase, override_settings
 
 import kvorum
 from kvorum_client.tasks.django import TasksMixin, site_tasks
+from kvorum_client.tasks.django.site import SiteTasks
 from tests.support.markdown import blocks
 
 BACKEND = "kvorum_client.tasks.django.KvorumBackend"
@@ -118,6 +119,46 @@ class TestOnCommit(TasksMixin, TransactionTestCase):
 
     async def _aenqueue(self):
         return await count_orders.aenqueue()
+
+    def test_a_change_of_a_schedule_or_a_job_waits_for_the_commit(self):
+        """Each call answers at once, and sees the earlier calls for its schedule."""
+        app.set_schedule("old", count_orders, every=3600)
+        job = count_orders.enqueue()
+        for commits in (False, True):
+            with transaction.atomic():
+                app.set_schedule("new", count_orders, every=3600)
+                async_to_sync(app.apause_schedule)("new")
+                run = app.run_schedule("new")
+                assert [app.delete_schedule("old"), app.delete_schedule("old"), job.cancel()] == [True, False, True]
+                with pytest.raises(kvorum.ScheduleNotFoundError):
+                    app.resume_schedule("old")
+                transaction.set_rollback(not commits)
+            found = [(each.name, each.paused) for each in app.list_schedules()], waiting()
+            assert found == (([("new", True)], [run.id]) if commits else ([("old", False)], [job.id]))
+
+    def test_a_job_joins_the_running_transaction_of_kvorum(self):
+        """Inside `atomic`, the program must say which of the two it follows."""
+        app.db.run(lambda tr: (tasks.echo.enqueue(), count_orders.enqueue(), tr.cancel()))
+        assert waiting() == []
+        with transaction.atomic():
+            with pytest.raises(RuntimeError, match="both open"):
+                app.db.run(lambda _: count_orders.enqueue())
+            job = app.db.run(lambda tr: count_orders.using(tr=tr).enqueue())
+        assert waiting() == [job.id]
+
+    @override_settings(TIME_ZONE="Asia/Tokyo")
+    def test_a_cron_line_is_in_the_sites_time_zone(self):
+        """Whether it is stored or declared. An interval has none."""
+        app.set_schedule("a", count_orders, cron="30 2 * * *")
+        app.set_schedule("b", count_orders, cron="30 2 * * *", timezone="UTC")
+        app.set_schedule("c", count_orders, every=60)
+        assert [f"{datetime.fromtimestamp(each.next_at, UTC):%H:%M}" for each in app.list_schedules()[:2]] == [
+            "17:30",
+            "02:30",
+        ]
+        site = SiteTasks("default")
+        site.schedule("d", count_orders, cron="30 2 * * *")
+        assert site.schedules["d"].when == "30 2 * * * Asia/Tokyo"
 
     def test_all_open_transactions_must_commit(self):
         """Whichever of two databases rolls back."""

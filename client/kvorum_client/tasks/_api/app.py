@@ -16,8 +16,9 @@ from kvorum_client._base.pickling import refuses_plain_pickle
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
 from kvorum_client.backends.connection import Connection, Source
-from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
+from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction, transactional
 from kvorum_client.database.transactions.pending import Step
+from kvorum_client.database.transactions.running import WAY_OUT, given_or_running
 from kvorum_client.database.values.codecs import check_dict_keys
 from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
@@ -89,11 +90,14 @@ class Task[**P, R]:
         return f"Task({self.name!r})"
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the function directly in this process, without enqueuing a job."""
+        """Call the function directly in this process, without enqueuing a job. With ``tr``, it is `transactional`."""
         if self._using:
             msg = f"this would call {self.name} now, without its options: write using(...).enqueue(...)"
             raise TypeError(msg)
-        return self._plain(*args, **kwargs)
+        tr = args[0] if args else kwargs.get("tr")
+        is_joined = self.takes_tr and isinstance(tr, Transaction | AsyncTransaction | Database | AsyncDatabase)
+        function: Callable[..., Any] = transactional(self._plain) if is_joined else self._plain
+        return function(*args, **kwargs)
 
     def using(
         self,
@@ -114,7 +118,7 @@ class Task[**P, R]:
         Return a copy of the task that enqueues its jobs with these options.
 
         Args:
-            tr: A transaction; the job is enqueued if and when that transaction commits.
+            tr: The job is enqueued if and when this transaction commits. By default it is the running one, if any.
             delay: Seconds before the job may run. A negative delay counts as 0.
             at: The earliest time at which the job may run: a datetime with a time zone, or a Unix timestamp.
             key: A deduplication key. While a job of this task with this key waits, enqueuing returns that job and adds
@@ -207,7 +211,10 @@ class Task[**P, R]:
 
         The handle's ``result()`` waits for the result. For a delay, a priority or a transaction, see `using`.
         """
-        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+        job = self.job_for(args, kwargs, self.app.store.codec)
+        return self._enqueue(job, given_or_running(self._using.get("tr"), Transaction))
+
+    def _enqueue(self, job: tuple[Record, bytes], tr: Transaction | None) -> JobHandle[R]:
         if tr is None:
             return self.app.connection.run(self._put(job, None))
         must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
@@ -218,9 +225,10 @@ class Task[**P, R]:
         """
         Enqueue a job and return its handle. Async version of `enqueue`.
 
-        With ``using(tr=tr)``, the transaction does not commit unless this call is awaited.
+        A transaction that this call joins does not commit unless the call is awaited.
         """
-        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+        job = self.job_for(args, kwargs, self.app.store.codec)
+        tr = given_or_running(self._using.get("tr"), AsyncTransaction)
 
         async def aenqueue() -> JobHandle[R]:  # Python's warning of a forgotten await names it
             return await self.app.connection.arun(self._put(job, None))
@@ -228,7 +236,9 @@ class Task[**P, R]:
         if tr is None:
             return aenqueue()
         must_be(tr, AsyncTransaction, "aenqueue needs the tr of an async db.run; in blocking code, call enqueue")
-        return must_be_awaited(tr, "task.using(tr=tr).aenqueue", self._put(job, tr))
+        return must_be_awaited(
+            tr, "task.using(tr=tr).aenqueue" if "tr" in self._using else "task.aenqueue", self._put(job, tr)
+        )
 
 
 class Decorator(Protocol):
@@ -485,7 +495,7 @@ class Tasks(ScheduleCalls):
         every: Seconds | None = None,
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
-        timezone: str | tzinfo = "UTC",
+        timezone: str | tzinfo | None = None,
         overlap: bool = False,
     ) -> None:
         """
@@ -493,12 +503,12 @@ class Tasks(ScheduleCalls):
 
         Call this in a module that the workers import. Anywhere else, such as in a view, call `set_schedule`. The
         workers of the task's queue do the enqueuing. They skip a due time while the previous job is unfinished, unless
-        ``overlap`` is set.
+        ``overlap`` is set. A cron line without ``timezone`` is in UTC, or on Django in ``TIME_ZONE``.
         """
         found = self._rule_of(name, task, cron=cron, every=every, args=args, kwargs=kwargs, overlap=overlap)
         if found is None:
             return
-        task, when = found
+        (task, when), timezone = found, self._zone(timezone, cron)
         queue = task._using.get("queue", task.options.queue)  # noqa: SLF001 - of this module
         given = task.name, queue, when, timezone, repr((args, kwargs or {}))
         if must_be_name(name) in self.schedules and self._scheduled.get(name) != given:
@@ -566,7 +576,7 @@ class Tasks(ScheduleCalls):
             write = self.connection.db.client.set(key, b"true", ttl_s=3600)
             await (write if current_task() is None else self.connection.arun(write))
             if await tr.client.ttl_many([key]) == [None]:
-                msg = "the transaction is of another database than the tasks"
+                msg = f"the transaction is of another database than the tasks; {WAY_OUT}"
                 raise ValueError(msg)
         self._checked.add(tr.client)
 

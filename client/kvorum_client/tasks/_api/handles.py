@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client._base.outage import Outage
 from kvorum_client._jobs import job_clock
-from kvorum_client.database import KvorumError
+from kvorum_client.database import KvorumError, outside_transaction
+from kvorum_client.database.transactions.running import must_be_outside
 from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks._stored import purging, totals
 from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
@@ -16,7 +18,7 @@ from kvorum_client.tasks._stored.store import Store, inline
 from kvorum_client.toolkit import monotonic, on_loop, timeout_of
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Coroutine
 
     from kvorum_client.backends.connection import Connection
     from kvorum_client.tasks._stored.records import TaskQueueStats
@@ -40,10 +42,21 @@ class _App(Protocol):
 
     @property
     def store(self) -> Store: ...
+    def _now[T](self, step: Callable[..., Awaitable[T]]) -> T: ...
+    def _later[T](self, call: str, step: Callable[..., Awaitable[T]]) -> Coroutine[Any, Any, T]: ...
 
 
 async def _step[T](app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
     return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
+
+
+def _change[T](app: _App, step: Callable[..., Awaitable[T]], **kwargs: Any) -> T:
+    """Do a step that writes. It joins the running transaction."""
+    return app._now(partial(step, **kwargs))  # noqa: SLF001 - of this package
+
+
+async def _achange[T](app: _App, step: Callable[..., Awaitable[T]], **kwargs: Any) -> T:
+    return await app._later(f"a{step.__name__}", partial(step, **kwargs))  # noqa: SLF001 - of this package
 
 
 def _patience(timeout: Seconds | None) -> float | None:
@@ -130,6 +143,10 @@ class JobHandle[R]:
                         await asyncio.sleep(outage.pause_s(problem))
         return None
 
+    def _apart_if_own(self) -> contextlib.AbstractContextManager[None]:
+        """A job that cancels itself loses its transaction, so that cannot hold the cancellation."""
+        return outside_transaction() if getattr(current.get(), "id", None) == self.id else contextlib.nullcontext()
+
     def info(self) -> JobInfo:
         """Return the job's current state, attempts, error, times and result. May raise JobNotFoundError."""
         return self._app.connection.run(self._info())
@@ -168,11 +185,13 @@ class JobHandle[R]:
 
         A cancelled job gets no result, and the writes to its ``tr`` are not committed.
         """
-        return self._app.connection.run(_step(self._app, Store.cancel, self.id))
+        with self._apart_if_own():
+            return _change(self._app, Store.cancel, job_id=self.id)
 
     async def acancel(self) -> bool:
         """Cancel the job unless it has finished, and return whether it was cancelled. Async version of `cancel`."""
-        return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
+        with self._apart_if_own():
+            return await _achange(self._app, Store.cancel, job_id=self.id)
 
     def retry(self) -> bool:
         """
@@ -185,7 +204,7 @@ class JobHandle[R]:
 
         An expired job is requeued, and then no longer expires.
         """
-        return self._app.connection.run(_step(self._app, Store.retry, self.id))
+        return _change(self._app, Store.retry, job_id=self.id)
 
     async def aretry(self) -> bool:
         """
@@ -193,7 +212,7 @@ class JobHandle[R]:
 
         Async version of `retry`.
         """
-        return await self._app.connection.arun(_step(self._app, Store.retry, self.id))
+        return await _achange(self._app, Store.retry, job_id=self.id)
 
 
 class TaskQueue:
@@ -204,6 +223,7 @@ class TaskQueue:
         self._app = app
 
     async def _purge(self, states: tuple[str, ...]) -> int:
+        must_be_outside("purging or deleting a queue")
         return await purging.purge(self._app.connection.db.client, self._app.store, self.name, states)
 
     async def _delete(self) -> None:
@@ -242,19 +262,19 @@ class TaskQueue:
 
     def pause(self) -> None:
         """Pause the queue, so that workers claim no more of its jobs. Jobs already claimed continue."""
-        self._app.connection.run(_step(self._app, Store.pause, self.name))
+        _change(self._app, Store.pause, queue=self.name)
 
     async def apause(self) -> None:
         """Pause the queue, so that workers claim no more of its jobs. Async version of `pause`."""
-        await self._app.connection.arun(_step(self._app, Store.pause, self.name))
+        await _achange(self._app, Store.pause, queue=self.name)
 
     def resume(self) -> None:
         """Resume a paused queue, so that workers claim its jobs again."""
-        self._app.connection.run(_step(self._app, Store.pause, self.name, paused=False))
+        _change(self._app, Store.pause, queue=self.name, paused=False)
 
     async def aresume(self) -> None:
         """Resume a paused queue, so that workers claim its jobs again. Async version of `resume`."""
-        await self._app.connection.arun(_step(self._app, Store.pause, self.name, paused=False))
+        await _achange(self._app, Store.pause, queue=self.name, paused=False)
 
     def purge(self, *states: str) -> int:
         """

@@ -12,6 +12,7 @@ from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import AsyncTransaction, Transaction
 from kvorum_client.database.transactions.pending import Step
+from kvorum_client.database.transactions.running import given_or_running
 from kvorum_client.recipes.checks import must_be
 from kvorum_client.tasks._stored import stored_schedules
 from kvorum_client.tasks._stored.schedules import CALL_BYTES_MAX, call_of
@@ -35,7 +36,7 @@ LISTED_MAX: Final = 1000
 
 
 class ScheduleCalls:
-    """A part of `Tasks`. With ``tr``, a call takes effect if and when that transaction commits."""
+    """A part of `Tasks`. A call takes effect if and when ``tr`` commits, or else the running transaction."""
 
     if TYPE_CHECKING:
         connection: Connection
@@ -57,7 +58,7 @@ class ScheduleCalls:
         every: Seconds | None = None,
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
-        timezone: str | tzinfo = "UTC",
+        timezone: str | tzinfo | None = None,
         overlap: bool = False,
         tr: Transaction | None = None,
     ) -> None:
@@ -89,7 +90,7 @@ class ScheduleCalls:
         every: Seconds | None = None,
         args: Sequence[Any] = (),
         kwargs: Mapping[str, Any] | None = None,
-        timezone: str | tzinfo = "UTC",
+        timezone: str | tzinfo | None = None,
         overlap: bool = False,
         tr: AsyncTransaction | None = None,
     ) -> Coroutine[Any, Any, None]:
@@ -163,14 +164,14 @@ class ScheduleCalls:
 
         ``limit`` may be up to 1,000.
         """
-        return self._now(_listing(prefix, after, limit), tr)
+        return self._at_once(_listing(prefix, after, limit), tr)
 
     @inspect.markcoroutinefunction
     def alist_schedules(
         self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: AsyncTransaction | None = None
     ) -> Coroutine[Any, Any, list[ScheduleInfo]]:
         """Return the schedules whose names begin with ``prefix``, sorted by name. Async version of `list_schedules`."""
-        return self._later("alist_schedules", _listing(prefix, after, limit), tr)
+        return self._awaited("alist_schedules", _listing(prefix, after, limit), tr)
 
     async def _run_schedule(self, store: Store, tr: Any, name: str, caller: Record) -> JobHandle[Any]:
         try:
@@ -196,6 +197,7 @@ class ScheduleCalls:
         if once := [key for key in using if key in {"tr", "at", "after"}]:
             msg = f"using({once[0]}=...) is for one job, not for a schedule" + "; pass tr to this call" * ("tr" in once)
             raise ValueError(msg)
+        timezone = self._zone(timezone, cron)
         zone = "UTC" if timezone is UTC else getattr(timezone, "key", None) or getattr(timezone, "zone", timezone)
         must_be(zone, str, "a stored schedule needs a time zone with a name, such as 'Europe/Oslo'")
         if cron is None and zone != "UTC":
@@ -220,22 +222,28 @@ class ScheduleCalls:
             await self.check_database(tr)
         return await step(self.store, tr.client)
 
-    def _now[T](self, step: Callable[..., Awaitable[T]], tr: Transaction | None) -> T:
-        if tr is None:
+    def _at_once[T](self, step: Callable[..., Awaitable[T]], tr: Transaction | None = None) -> T:
+        if (tr := given_or_running(tr, Transaction)) is None:
             return self.connection.run(self._step(step, None))
         must_be(tr, Transaction, "this needs the tr of a blocking db.run; in async code, await the async call")
         return self.connection.run(Step(tr.transaction.client, self._step(step, tr.transaction)))
 
-    def _later[T](
-        self, call: str, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None
+    def _awaited[T](
+        self, call: str, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None = None
     ) -> Coroutine[Any, Any, T]:
         async def schedule_call() -> T:
             return await self.connection.arun(self._step(step, None))
 
-        if tr is None:
+        if (tr := given_or_running(tr, AsyncTransaction)) is None:
             return schedule_call()
         must_be(tr, AsyncTransaction, f"{call} needs the tr of an async db.run; in blocking code, call {call[1:]}")
         return must_be_awaited(tr, f"app.{call}", self._step(step, tr))
+
+    # The same for steps that write. A framework may put those off.
+    _now, _later = _at_once, _awaited
+
+    def _zone(self, timezone: str | tzinfo | None, cron: str | None) -> str | tzinfo:  # noqa: ARG002 - a framework has a zone for cron lines
+        return "UTC" if timezone is None else timezone
 
 
 async def _nothing(*_: object) -> None:

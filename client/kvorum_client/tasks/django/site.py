@@ -18,15 +18,18 @@ from django.core.signals import setting_changed
 
 from kvorum_client._jobs.job_clock import new_id
 from kvorum_client.backends.connection import Connection
-from kvorum_client.database import TooLargeError
+from kvorum_client.database import TooLargeError, Transaction
+from kvorum_client.database.transactions.running import WAY_OUT, given_or_running
 from kvorum_client.tasks import at_once
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._stored.records import JobInfo, current
 from kvorum_client.tasks.django import sql
+from kvorum_client.tasks.django.changes import Change
 from kvorum_client.toolkit import check_url
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+    from datetime import tzinfo
 
     from kvorum_client.tasks._api.handles import JobHandle
     from kvorum_client.tasks._logging.failures import Failure
@@ -59,7 +62,7 @@ class SiteTask[**P, R](Task[P, R]):
 
     def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
         """Enqueue a job now or at the SQL commit, and then call ``then(job)``. Returns the job at once."""
-        codec = self.app.store.codec
+        codec, tr = self.app.store.codec, given_or_running(None, Transaction)
         fields, stored = self.job_for(args, kwargs, codec)
         if len(stored) > ARGUMENTS_BYTES_MAX:
             msg = f"a job's arguments may have {ARGUMENTS_BYTES_MAX} bytes, not {len(stored)}"
@@ -73,10 +76,10 @@ class SiteTask[**P, R](Task[P, R]):
         def put() -> None:
             if predecessors:
                 fields["after"] = [each if isinstance(each, str) else each.id for each in predecessors]
-            job.id = self.app.connection.run(self._put((fields, stored), None)).id  # another's, if the key is taken
+            job.id = self._enqueue((fields, stored), tr).id  # another's, if the key is taken
             then(job)
 
-        if self.app.options.get("ON_COMMIT", True):
+        if self.app._waits_for_sql():  # noqa: SLF001 - of this module
             sql.after_commit(lambda: at_once.then_run(self, put))
         else:
             at_once.then_run(self, put)
@@ -93,7 +96,7 @@ class SiteTask[**P, R](Task[P, R]):
     @inspect.markcoroutinefunction
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """Enqueue a job, in the thread that has the caller's SQL connections. Async version of `enqueue`."""
-        if "tr" in self._using:
+        if given_or_running(self._using.get("tr")) is not None:
             return super().aenqueue(*args, **kwargs)
         return sync_to_async(self.enqueue)(*args, **kwargs)
 
@@ -131,6 +134,28 @@ class SiteTasks(Tasks):
         given = self.options.get("DEFAULTS", {})
         defaults = {key: given[key] for key in RULES if key in given and key not in options}
         return super()._task(function, name=name, **defaults, **options)
+
+    def _waits_for_sql(self) -> bool:
+        """Whether a call without ``tr`` is put off until the SQL commit."""
+        waits = bool(self.options.get("ON_COMMIT", True) and sql.in_transaction())
+        if waits and given_or_running(None) is not None:
+            msg = f"an SQL transaction and one of kvorum are both open: to follow kvorum's, pass its tr; {WAY_OUT}"
+            raise RuntimeError(msg)
+        return waits
+
+    def _now[T](self, step: Callable[..., Awaitable[T]], tr: Transaction | None = None) -> T:
+        if tr is not None or not self._waits_for_sql():
+            return self._at_once(step, tr)
+        sql.after_commit(change := Change(self, step))
+        return change.answer
+
+    def _later[T](self, call: str, step: Callable[..., Awaitable[T]], tr: Any = None) -> Coroutine[Any, Any, T]:
+        """Without a transaction of kvorum, in the thread that has the caller's SQL connections."""
+        return sync_to_async(self._now)(step) if given_or_running(tr) is None else self._awaited(call, step, tr)
+
+    def _zone(self, timezone: str | tzinfo | None, cron: str | None) -> str | tzinfo:
+        """A cron line is in the site's time."""
+        return super()._zone(settings.TIME_ZONE if timezone is None and cron is not None else timezone, cron)
 
     def report_dead_letter(self, failure: Failure) -> None:
         """Log a dead letter below the logger ``django``, whose errors go to the site's admins."""

@@ -76,14 +76,14 @@ class OnCommit:
     """A callback for the commit of one database; the last of those that share ``pending`` runs the action."""
 
     def __init__(self, alias: str, pending: set[str], action: Callable[[], None]) -> None:
-        self._alias, self._pending, self._action = alias, pending, action
+        self._alias, self.pending, self.action = alias, pending, action
 
     def __call__(self) -> None:
         """A second call does nothing."""
-        if self._alias in self._pending:
-            self._pending.remove(self._alias)
-            if not self._pending:
-                self._action()
+        if self._alias in self.pending:
+            self.pending.remove(self._alias)
+            if not self.pending:
+                self.action()
 
 
 def _commit_in_test(*, unfinished: bool) -> None:
@@ -108,11 +108,20 @@ def _committing(leave: Callable[..., None]) -> Callable[..., None]:
 at_once.wrappings.append((transaction.Atomic, "__exit__", _committing))
 
 
+def in_transaction() -> list[Any]:
+    """The connections of this thread that have an open transaction."""
+    return [each for each in connections.all(initialized_only=True) if not all(map(_of_test, each.atomic_blocks))]
+
+
+def waiting() -> list[Callable[[], None]]:
+    """The actions that `after_commit` has put off, in their order."""
+    callbacks = (callback for each in in_transaction() for _, callback, _ in each.run_on_commit)
+    return [*dict.fromkeys(each.action for each in callbacks if isinstance(each, OnCommit) and each.pending)]
+
+
 def after_commit(action: Callable[[], None]) -> None:
-    """Run it once all SQL transactions of this thread have committed, or now if there is none."""
-    busy = [each for each in connections.all(initialized_only=True) if not all(map(_of_test, each.atomic_blocks))]
+    """Run it once all SQL transactions of this thread have committed."""
+    busy = in_transaction()
     pending = {each.alias for each in busy}
     for each in busy:
         each.on_commit(OnCommit(each.alias, pending, action))
-    if not busy:
-        action()

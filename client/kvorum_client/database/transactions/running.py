@@ -1,0 +1,70 @@
+"""The transaction whose function is running. Calls that would outlive its rollback, such as an enqueue, join it."""
+
+from __future__ import annotations
+
+import contextlib
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.errors import TransactionClosedError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+WAY_OUT: Final = "to act whether or not a running transaction commits, write `with kvorum.outside_transaction():`"
+
+
+@dataclass(slots=True)
+class _Call:
+    """One call of a transaction's function. The asyncio tasks that it starts share this, and may outlive it."""
+
+    tr: Any
+    has_raised: bool = False
+
+
+_present: Final[ContextVar[_Call | None]] = ContextVar("the call of a transaction's function", default=None)
+
+
+@contextlib.contextmanager
+def running(tr: Any) -> Iterator[None]:
+    """Make ``tr`` the running transaction of a block."""
+    token = _present.set(call := _Call(tr))
+    try:
+        yield
+    except BaseException:
+        call.has_raised = tr is not None
+        raise
+    finally:
+        call.tr = None
+        with contextlib.suppress(ValueError):  # the garbage collector closes a coroutine in any context
+            _present.reset(token)
+
+
+def outside_transaction() -> contextlib.AbstractContextManager[None]:
+    """
+    Return a context manager, in which calls of tasks, schedules and queues don't join the running transaction.
+
+    They take effect at once, stay after a rollback, and are repeated when the transaction's function runs again.
+    """
+    return running(None)
+
+
+def given_or_running(tr: Any, kind: type = object) -> Any:
+    """Return ``tr`` if it is given, else the running transaction, which must be of this ``kind``, else None."""
+    if tr is not None or (call := _present.get()) is None:
+        return tr
+    if call.has_raised:
+        msg = f"this call belongs to a transaction whose function has raised; {WAY_OUT}"
+        raise TransactionClosedError(msg)
+    if call.tr is not None and not isinstance(call.tr, kind):
+        msg = f"a blocking transaction takes only blocking calls, and an async one only async calls; {WAY_OUT}"
+        raise TypeError(msg)
+    return call.tr
+
+
+def must_be_outside(name: str) -> None:
+    """Refuse a call that cannot be part of the running transaction."""
+    if given_or_running(None) is not None:
+        msg = f"{name} cannot be part of a transaction; {WAY_OUT}"
+        raise RuntimeError(msg)
