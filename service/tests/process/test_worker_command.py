@@ -226,7 +226,7 @@ def test_crash_costs_one_attempt_of_one_job(site, how, said):
 
 
 def test_crash_among_async_jobs_is_charged_to_its_cause(site):
-    """The others, with a single attempt, run again."""
+    """The others run again, and keep their attempt."""
     site.start()
     others = [site.enqueue("agated", name) for name in "ab"]
     site.told("a"), site.told("b")

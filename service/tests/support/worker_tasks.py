@@ -68,7 +68,7 @@ def gated(name):
     return name
 
 
-@app.task(attempts=1)
+@app.task(attempts=2)
 async def agated(name):
     tell(name)
     try:
@@ -89,7 +89,7 @@ async def astuck(name):
     stuck(name)
 
 
-app.task(attempts=1)(stuck)
+app.task(attempts=2)(stuck)
 app.task(attempts=1)(astuck)
 app.task(name="late", attempts=1, timeout=0.2)(stuck)
 
@@ -115,7 +115,7 @@ async def acrash():
     await asyncio.gather(later())
 
 
-@app.task(attempts=1)
+@app.task(attempts=2)
 async def ablocking(name):
     gated(name)
 

@@ -202,7 +202,7 @@ class Engine:
         return [held for held in self._held.values() if held in held.slots.running]
 
     def stop(self, grace: float = math.inf) -> None:
-        """Claim no more. Jobs that still run after ``grace`` seconds are stopped, and keep their attempt."""
+        """Claim no more. Jobs that still run after ``grace`` seconds are interrupted."""
         self._deadline = min(self._deadline, monotonic() + grace)
         self._stop.set()
         self._crew.changed.set()
@@ -312,7 +312,7 @@ class Engine:
         self._kinds[slots := self._async if task.is_async else self._blocking] = None
         if name not in self._app.tasks:  # a framework that finds its tasks by name may have either kind
             self._kinds |= {self._blocking: None, self._async: None}
-        return Rules(task.options, slots)
+        return Rules(task.options, slots, task.options.attempts == 1 and not task.takes_tr)
 
     # --- the lease, and what the store says of this worker ---
 
@@ -456,14 +456,14 @@ class Engine:
         store = self._store
         free = {slots: slots.free for slots in self._kinds}
         moves, claims = [], []
-        for record, (options, slots) in chosen:
+        for record, (options, slots, is_once) in chosen:
             self._claims += 1
             free[slots] -= 1
             moves.append(
                 (record, running := steps.claimed(record, options, self.id, self._claims, ahead=free[slots] < 0))
             )
             arguments = await store.attached(tr, record, "arguments") or b""
-            claims.append(Claim(running, arguments, 0, results=await joins.results(store, tr, record)))
+            claims.append(Claim(running, arguments, 0, results=await joins.results(store, tr, record), is_once=is_once))
             if options.limit:
                 tr.set(steps.slot_key(store, running), b"true")
         if moves:
@@ -482,8 +482,8 @@ class Engine:
         if tr.committed_version is not None:
             self._line.raced(won=True)
         now = monotonic()
-        for (_, rules), claim in zip(chosen, claims, strict=True):
-            held = self._held[claim.record["claim"]] = Held(claim._replace(version=version), *rules, now, size)
+        for (_, (options, slots, _)), claim in zip(chosen, claims, strict=True):
+            held = self._held[claim.record["claim"]] = Held(claim._replace(version=version), options, slots, now, size)
             held.slots.spare.append(held)
         for slots in self._kinds:
             self._start(slots)
@@ -526,6 +526,8 @@ class Engine:
             self._linger(held, outcome.leftovers)
         if outcome.kind in {"failed", "returned"} and held.stopped is not None:
             outcome = held.stopped if outcome.error else held.stopped._replace(error="")  # it had not begun
+        if outcome.kind == "returned" and outcome.error and held.claim.is_once:
+            outcome = Outcome("failed", error=f"the job was interrupted, and has only one attempt: {outcome.error}")
         try:
             self._finish(held, outcome)
         finally:

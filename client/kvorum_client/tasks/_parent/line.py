@@ -256,8 +256,8 @@ class Line:
         picked = candidates[start : start + count]
         for index in range(max(slots.free, 0), len(picked)):
             record, rules = picked[index]
-            if rules.options.limit or "suspect" in record or record["arguments"] is True:  # never claimed ahead
-                slots.ahead = 0
+            if rules.options.limit or rules.is_once or "suspect" in record or record["arguments"] is True:
+                slots.ahead = 0  # such a job is never claimed ahead
                 return picked[:index]
         return picked
 

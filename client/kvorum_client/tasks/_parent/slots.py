@@ -90,6 +90,8 @@ class Rules(NamedTuple):
 
     options: Options
     slots: Slots
+    is_once: bool
+    """The task has one attempt, and no ``tr`` that would undo an interrupted start."""
 
 
 @dataclass(eq=False)

@@ -209,8 +209,10 @@ class Children:
         elif (outcome := await job.shielded) is None and child.is_ended_by(number):
             outcome = child.crash()
         if outcome is None and child.has_begun(number):
-            record = child.claims[number].record  # the engine ends the job from this record
-            record.update(errors.interrupted(record, f"its process {child.how}", job_clock.wall()))
+            claim, reason = child.claims[number], f"its process {child.how}"
+            if claim.is_once:
+                return Outcome("returned", error=reason)
+            claim.record.update(errors.interrupted(claim.record, reason, job_clock.wall()))  # the engine has it too
         return outcome
 
     async def _cancel(self, child: Link, number: int, job: Answer, options: Options) -> Outcome:
@@ -423,6 +425,8 @@ class Children:
         if len(self._waits) > len(self._starting):
             self._waits.popleft().set_result(child)
         child.last = last or 0
+        if last is None and child.kind == BLOCKING:  # the note is lost, so its job may have begun
+            child.begun.update(child.jobs)
         how = child.why_killed() if child.killed else how
         if child.is_shared and len(child.jobs) > 1:
             self._loop.call_soon(log.warning, "the process of %d async jobs %s; they start again", len(child.jobs), how)

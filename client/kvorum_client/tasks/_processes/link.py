@@ -53,7 +53,7 @@ class Link:
         """By the number of their claim."""
         self.claims: dict[int, Claim] = {}
         self.begun: set[int] = set()
-        """The async jobs that have begun here."""
+        """The jobs that have begun here. Of a blocking one, the note usually tells instead."""
         self.moved: set[int] = set()
         """The jobs that were taken back, until the child has declined them. Meanwhile it counts as blocked."""
         self._offers: dict[int, asyncio.TimerHandle] = {}
@@ -223,7 +223,7 @@ class Link:
 
     def has_begun(self, number: int) -> bool:
         """Whether a job that has ended here, or with this child, had begun."""
-        return number in self.begun if self.kind == ASYNC else self.last == number
+        return number in self.begun or (self.kind != ASYNC and self.last == number)
 
     def name_of(self, number: int) -> str:
         """A job, for people."""

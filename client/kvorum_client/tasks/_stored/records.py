@@ -135,6 +135,8 @@ class Claim(NamedTuple):
     """The attempt has begun before, in a child that has ended. Its ``tr`` may have committed there."""
     results: tuple[bytes, ...] = ()
     """Of the jobs that it has waited for."""
+    is_once: bool = False
+    """The job must not start again after an interruption."""
 
 
 class Leftovers(NamedTuple):

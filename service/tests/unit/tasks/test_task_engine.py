@@ -157,6 +157,56 @@ async def test_jobs_of_a_dead_worker_come_back(site):
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("how", "why"), [("deploy", "shut down"), ("kill", "died"), ("outage", "renew its lease")])
+@simulated
+async def test_job_with_one_attempt_starts_once(site, how, why):
+    """Behind quick jobs, others would be claimed ahead. The job that has not begun goes to the next worker."""
+    first, second, charges, heard = Program(site, "first"), Program(site, "second"), [], []
+
+    async def charge(card, seconds):
+        charges.append(card)
+        await asyncio.sleep(seconds)
+
+    async def hear(job):
+        heard.append(job.id)
+
+    for each in (first, second):
+        each.app.on_failure(name="hear")(hear)
+        task = each.app.task(name="charge", attempts=1, limit=1 if how == "outage" else None)(charge)
+    *_, slow, behind = [await task.aenqueue(card, 60 * (card == 20)) for card in range(22)]
+    await first.work(ttl=2)
+    await site.until(lambda: 20 in charges)
+    if how == "deploy":
+        first.engine.stop(1)
+        await first.running
+    elif how == "kill":
+        await first.kill()
+    else:
+        site.cut("first")
+        await asyncio.sleep(5)
+        site.cut("first", "heal")
+        await asyncio.sleep(10)
+    await second.work()
+    await behind.aresult(100)
+    await site.until(lambda: heard)
+    info = await slow.ainfo()
+    assert (info.state, info.starts, why in info.error) == ("dead", 1, True), info.error
+    assert (charges, heard) == ([*range(22)], [slow.id])
+
+
+@simulated
+async def test_job_with_one_attempt_starts_again_if_it_takes_tr(site):
+    """The writes of its first start were discarded."""
+    first = await Program(site, "first", attempts=1).work()
+    job = await first.nap.aenqueue("once", 5)
+    await site.until(lambda: first.inside)
+    first.engine.stop(1)
+    await first.running
+    await Program(site, "second", attempts=1).work()
+    assert (await job.aresult(30), await first.effects()) == ("once", {"once": 1})
+
+
+@pytest.mark.slow
 @simulated
 async def test_jobs_claimed_ahead_of_a_slow_one_go_to_another_worker(site):
     """At no cost."""
