@@ -26,7 +26,7 @@ BUGS: Final = (
         "fsync error ignored",
         60,
         "The log goes on after a failed fsync, whose pages the kernel has thrown away.",
-        (edit("storage.wal.writer:_no_second_chance", ("raise StorageFailedError(msg) from error", "del msg, error")),),
+        (edit("storage.wal.writer:no_second_chance", ("raise StorageFailedError(msg) from error", "del msg, error")),),
         kinds=("disk failure",),
         tests=_WAL,
     ),

@@ -3,6 +3,7 @@
 import errno
 import random
 from dataclasses import replace
+from itertools import count
 from pathlib import Path
 
 import pytest
@@ -114,3 +115,17 @@ def test_group_whose_sync_has_failed_is_durable_after_such_a_start(size):
 
     disk = SimulatedFiles.holding(random.Random(0), durable_part(files.journal, {}))
     assert recover(DIRECTORY, disk.system).state.last_index == 2
+
+
+def test_failed_sync_of_the_directory_is_not_taken_for_a_lack_of_room():
+    """A start syncs the directory for its new segment, and again at its end."""
+    files, syncs = SimulatedFiles(random.Random(0)), count(1)
+    append(opened(files.system), *two_entries(700))
+
+    def sync_directory(path):
+        if next(syncs) == 2:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        files.system.sync_directory(path)
+
+    with pytest.raises(StorageFailedError, match="fsync"):
+        opened(replace(files.system, sync_directory=sync_directory))

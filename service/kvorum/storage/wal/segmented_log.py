@@ -26,7 +26,7 @@ from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_rec
 from kvorum.storage.wal.recovery import list_segments, recover
 from kvorum.storage.wal.segments import Segment
 from kvorum.storage.wal.system import REAL
-from kvorum.storage.wal.writer import SegmentWriter
+from kvorum.storage.wal.writer import SegmentWriter, no_second_chance
 from kvorum_idl.clock import perf_counter
 
 if TYPE_CHECKING:
@@ -551,7 +551,8 @@ def _take_over(directory: Path, recovery: Recovery, writer: SegmentWriter, syste
             # Also gives back what was preallocated, or a crash loop would fill the disk with empty segments.
             with contextlib.suppress(PermissionError):  # another user's file; what lies behind its end is void anyway
                 system.truncate(file.path, file.kept_end)
-    system.sync_directory(directory)
+    with no_second_chance(directory):
+        system.sync_directory(directory)
 
 
 def _with_less_space(

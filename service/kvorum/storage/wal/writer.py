@@ -47,7 +47,7 @@ _OVERHEAD_BYTES: Final = FRAME_BYTES + CLOSING_BYTES_MAX + FRAME_BYTES
 
 
 @contextmanager
-def _no_second_chance(path: Path) -> Iterator[None]:
+def no_second_chance(path: Path) -> Iterator[None]:
     """Turn a failed fsync into the end of the process, whatever its errno."""
     try:
         yield
@@ -98,7 +98,7 @@ class SegmentWriter:
         try:
             self._system.allocate(descriptor, 0, size)
             self._write_fully(descriptor, [encode_file_header(number, salt)], 0)
-            with _no_second_chance(path):
+            with no_second_chance(path):
                 self._system.sync_file(descriptor)
                 self._system.sync_directory(self._directory)
         except BaseException:
@@ -149,7 +149,7 @@ class SegmentWriter:
         descriptor = self._system.open_to_write(path)
         try:
             self._write_fully(descriptor, [group], offset)
-            with _no_second_chance(path):
+            with no_second_chance(path):
                 self._system.sync_data(descriptor)
         finally:
             self._system.close(descriptor)
@@ -177,7 +177,7 @@ class SegmentWriter:
         try:
             self._system.sync_data(self._descriptor)
         except OSError:
-            with _no_second_chance(self.segment.path):  # entered only now, because that takes five calls
+            with no_second_chance(self.segment.path):  # entered only now, because that takes five calls
                 raise
 
     def advance(self, end: int) -> None:
