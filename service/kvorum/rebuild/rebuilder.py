@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from functools import partial
 from math import inf
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.consensus.base.applier import head_start
@@ -79,7 +80,8 @@ class Rebuilder:
         self._task: asyncio.Task[None] | None = None
         self._phase: str = Phase.NONE
         self._reason = ""
-        self._trusts_leader = False
+        self._trusted: NodeId | None = None
+        """The node that led when an operator said to trust the leader. No later leader inherits that."""
         self._received_before = 0
         self._checks_total = 0
         self._totals = {Phase.DONE: 0, Phase.FAILED: 0}
@@ -160,7 +162,7 @@ class Rebuilder:
     def _begin(self, *, by_itself: bool, trust_leader: bool = False) -> None:
         if self._phase not in Phase.RUNNING and not self._standing.stops_soon:
             self._phase, self._reason = Phase.CHECKING, ""
-            self._trusts_leader = trust_leader
+            self._trusted = self._standing.leader if trust_leader else None
             self._standing.rebuilds = True
             self._received_before = self._consensus.snapshots.received_bytes_total
             self._task = self._consensus.create_task(self._attempt(by_itself=by_itself))
@@ -207,11 +209,11 @@ class Rebuilder:
             _refuse(f"[consensus] algorithm = {algorithm} cannot rebuild a node; restore a backup as a new cluster")
         if self._standing.is_sole_voter:
             _refuse(rules.ONLY_VOTER)
+        if self._trusted == self._standing.node_id:
+            _refuse(rules.TRUSTED)
         can_wait = by_itself and self._consensus.clock() > self._needed_until
         if can_wait and rules.is_too_soon(self._site.last_rebuild_ms, self._wall_ms()):
             _refuse(rules.TOO_SOON)
-        if self._membership.differences().disputes and not self._trusts_leader:
-            _refuse(rules.UNDECIDED)
         _refuse(rules.flaw_of_files(self._site.findings()))
 
     def _must_go_on(self) -> None:
@@ -222,17 +224,17 @@ class Rebuilder:
         _refuse(rules.flaw_of_files(self._site.findings()))
 
     async def _choose_source(self) -> NodeId:
-        """The leader; on the leader, the voter that is to take over."""
+        """The leader; on the leader, the voter that has applied most, which is to take over."""
         consensus, standing = self._consensus, self._standing
         await self._until(lambda: standing.leader is not None)
         answers = {peer: await self.ask(peer, begin=False) for peer in sorted(consensus.contacts.greetings)}
-        _refuse(rules.flaw_of_turn([each for each in answers.values() if isinstance(each, Report)], standing.node_id))
+        reports = [each for each in answers.values() if isinstance(each, Report)]
+        _refuse(rules.flaw_of_turn(reports, standing.node_id))
         await self._until(lambda: standing.leader is not None)  # a damaged leader may have handed over meanwhile
         candidates = standing.members.voters if standing.is_leader else (standing.leader,)
         flaws = {peer: self._flaw_of(answer) for peer, answer in answers.items() if peer in candidates}
-        for peer, flaw in flaws.items():
-            if flaw is None:
-                return peer
+        if sound := [each for each in reports if each.node_id in flaws and flaws[each.node_id] is None]:
+            return max(sound, key=attrgetter("applied_index")).node_id
         raise ReplacementError(next(iter(flaws.values()), rules.NO_HEALTHY_LEADER))
 
     def _flaw_of(self, source: Report | Refusal) -> str | None:
@@ -242,7 +244,9 @@ class Rebuilder:
 
     async def _confirm(self, source: NodeId, *, by_itself: bool) -> None:
         """Safety: two wrong copies would outvote the right one. An operator need not wait for a voter that is down."""
-        if not self._trusts_leader:
+        if source != self._trusted:
+            if self._membership.differences().disputes:
+                _refuse(rules.UNDECIDED)
             groups = await self.compare_others()
             members, damaged = self._standing.members, self._consensus.health.damaged()
             awaited = {source, *set(members.voters) - damaged - {self._standing.node_id}} if by_itself else ()

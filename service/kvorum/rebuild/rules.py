@@ -26,6 +26,7 @@ UNDECIDED: Final = (
     "the replicas differ, and no majority says which copy is right. Choose the leader, and run kvorum member rebuild "
     "with --trust-leader (docs/operations/runbooks.md#kvorumreplicasdiffer)"
 )
+TRUSTED: Final = "the node leads, so its copy is the one to trust. Rebuild the other nodes, or move the leader first"
 ONLY_VOTER: Final = (
     "the node is the only voter, so no leader can send a snapshot; restore a backup instead "
     "(docs/operations/damage.md#if-no-healthy-majority-is-left)"

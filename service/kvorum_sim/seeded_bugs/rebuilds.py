@@ -27,7 +27,7 @@ BUGS: Final = (
         "rebuild copies an unread leader",
         "As in 0.13.0, a leader that knows of no damage is copied, and its copy becomes the majority's.",
         "test_comparisons.py::test_rebuild_does_not_copy_a_leader_that_differs",
-        edit(f"{_REBUILDER}._confirm", ("not self._trusts_leader", "False")),
+        edit(f"{_REBUILDER}._confirm", ("source != self._trusted", "False")),
     ),
     _bug_of_comparing(
         "silence counts as agreement",

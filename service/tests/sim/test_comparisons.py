@@ -6,7 +6,7 @@ import pytest
 
 from kvorum.integrity import hashing
 from kvorum.integrity.comparison import REQUEST
-from kvorum.rebuild.report import Phase
+from kvorum.rebuild.report import REPORT_REQUEST, Phase
 from kvorum_sim.copies.keys import row_of
 from kvorum_sim.streams import IDLE_S
 from kvorum_sim.world import World
@@ -131,3 +131,53 @@ def test_long_hashes_meet_at_one_index_under_writes(monkeypatch):
 
     monkeypatch.setattr(hashing.StateHasher, "slices_at", slowly)
     world.run(story())
+
+
+def test_leader_keeps_the_copy_that_is_to_be_trusted():
+    """Nothing would speak against the only follower that is up."""
+
+    async def story(stage):
+        await stage.agrees()
+        lose_key(stage, stage.node)
+        stage.world.crash(stage.other.node_id)
+        stage.node = stage.leader
+        await stage.node.rebuilder.ask(stage.node.node_id, begin=True, trust_leader=True)
+        await stage.ends(Phase.REFUSED, "the node leads")
+
+    play(story)
+
+
+def test_trust_does_not_pass_to_the_next_leader():
+    """The leader changes after the command, and before the node chooses its source."""
+
+    async def story(stage):
+        await stage.agrees()
+        lose_key(stage, stage.other)
+        answer = stage.leader.cluster.peers.streams[REPORT_REQUEST]
+
+        async def after_a_change(argument):
+            await stage.leader.cluster.membership.handover.hand_over(stage.other.node_id)
+            async for item in answer(argument):
+                yield item
+
+        stage.leader.cluster.peers.streams[REPORT_REQUEST] = after_a_change
+        await stage.node.rebuilder.ask(stage.node.node_id, begin=True, trust_leader=True)
+        await stage.ends(Phase.REFUSED, "the replicas differ")
+
+    play(story)
+
+
+def test_leader_copies_no_voter_that_lags():
+    """That voter gives no hash, so nothing would speak against its copy."""
+
+    async def story(stage):
+        await stage.agrees()
+        row = lose_key(stage, stage.node)
+        stage.node.consensus.applier.pause()
+        await stage.write()
+        stage.node = stage.leader
+        await stage.begin()
+        await stage.ends(Phase.DONE)
+        assert stage.node.staging.engine.holds(row)
+
+    play(story)
