@@ -10,7 +10,7 @@ import pytest
 
 from kvorum_client import ConflictError, InvalidRequestError, KvorumClient, OutcomeUnknownError, UnavailableError
 from kvorum_client._base.retry import Deadline
-from kvorum_client._calls.sessions import LANES_MAX, OPEN_MAX, SPREAD_MAX, Sessions
+from kvorum_client._calls.sessions import OPEN_MAX, SPREAD_MAX, WRITES_MAX, Sessions
 
 OK = {"success": True}
 
@@ -191,7 +191,7 @@ async def test_writes_beyond_all_lanes_wait_their_turn_or_run_out_of_time():
     """A write that is cancelled while it waits hands its turn on."""
     _, new_id = counting()
     sessions = Sessions(new_id)
-    pairs = [await sessions.acquire(Deadline(1)) for _ in range(LANES_MAX * OPEN_MAX)]
+    pairs = [await sessions.acquire(Deadline(1)) for _ in range(WRITES_MAX)]
     with pytest.raises(UnavailableError):
         await sessions.acquire(Deadline(0.01))
     cancelled, waiting = (asyncio.create_task(sessions.acquire(Deadline(5))) for _ in range(2))
@@ -205,33 +205,36 @@ async def test_writes_beyond_all_lanes_wait_their_turn_or_run_out_of_time():
 
 async def full(sessions):
     """Take every place there is."""
-    return [await sessions.acquire(Deadline(1)) for _ in range(LANES_MAX * OPEN_MAX)]
+    return [await sessions.acquire(Deadline(1)) for _ in range(WRITES_MAX)]
 
 
 async def test_release_wakes_as_many_as_there_is_room_for():
-    """One old write can hold up a whole lane; when it ends, all whom it held up go at once, in their order."""
+    """Those who wait go in their order."""
     _, new_id = counting()
     sessions = Sessions(new_id)
     pairs = await full(sessions)
-    lane = pairs[0][0]
-    # Everything but the oldest write of one lane ends, and others come, until the oldest is too far back.
-    held = [pair for pair in pairs if pair[0] is lane and pair[1]]
-    for pair in held:
-        sessions.release(*pair)
-    taken = [await sessions.acquire(Deadline(1)) for _ in range(SPREAD_MAX - OPEN_MAX)]
-    for pair in taken:
-        sessions.release(*pair)
-    waiting = [asyncio.create_task(sessions.acquire(Deadline(60))) for _ in range(OPEN_MAX + 1)]
+    waiting = [asyncio.create_task(sessions.acquire(Deadline(60))) for _ in range(3)]
     await asyncio.sleep(0)
-    assert not any(task.done() for task in waiting)
+    for pair in pairs[:2]:
+        sessions.release(*pair)
+    done = await asyncio.gather(*waiting[:2])
 
-    sessions.release(*pairs[0])
-    done = await asyncio.gather(*waiting[:OPEN_MAX])
-
-    assert list(range(SPREAD_MAX, SPREAD_MAX + OPEN_MAX)) == [request_id for _, request_id in done]
+    assert [OPEN_MAX, OPEN_MAX + 1] == [request_id for _, request_id in done]
     assert not waiting[-1].done()
     sessions.release(*done[0])
     await waiting[-1]
+
+
+async def test_writes_that_stay_open_hold_no_others_up():
+    """One write in a hundred waits for the deletion of an expired key."""
+    made, new_id = counting()
+    sessions = Sessions(new_id)
+    for number in range(5000):
+        pair = await sessions.acquire(Deadline(0))
+        if number % 100:
+            sessions.release(*pair)
+
+    assert len(made) <= 51
 
 
 @pytest.mark.parametrize("end", ["time-out", "cancelled"])

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 
 OPEN_MAX: Final = 64
 SPREAD_MAX: Final = 96
-LANES_MAX: Final = 32
-"""2,048 open writes, as many as eight connections with 256 calls each can carry; more wait."""
+WRITES_MAX: Final = 2048
+"""Open writes, as many as eight connections with 256 calls each can carry; more wait."""
 
 
 def random_client_id() -> bytes:
@@ -102,7 +102,7 @@ class Sessions:
                 self._pass_on(*turn.result())
             if isinstance(problem, asyncio.CancelledError):
                 raise
-            text = f"{LANES_MAX * OPEN_MAX} writes of this client are open; none was decided in time"
+            text = f"{WRITES_MAX} writes of this client are open; none was decided in time"
             raise UnavailableError(text) from None
 
     def release(self, lane: Lane, request_id: int) -> None:
@@ -127,11 +127,14 @@ class Sessions:
 
     def _free_lane(self) -> Lane | None:
         # Always the first one with room, so that a client that writes little has one id and not many.
+        # The bound is on writes, not on lanes: each write that waits for an expired key's deletion may hold a lane up.
+        writes = 0
         for lane in self._lanes:
             if lane.has_room:
                 return lane
-        if len(self._lanes) >= LANES_MAX:
-            return None
+            writes += len(lane.open)
+            if writes >= WRITES_MAX:
+                return None
         lane = Lane(self._new_id())
         self._lanes.append(lane)
         return lane
