@@ -95,11 +95,8 @@ def work(app: Tasks, settings: Settings, *, load: Loader | None = None) -> None:
     """
     Run a worker in this process until SIGTERM or SIGINT.
 
-    Call this in the main thread. The worker may fork, so first close connections that a child must not share.
-
-    Without ``load``, a spawned child imports the module that has the app. It first imports your script, if the script
-    has an ``if __name__ == "__main__"``. The worker compares the first child's tasks, hooks, log handlers and Sentry
-    setup with its own. If they differ, the start method ``auto`` warns and forks.
+    Call this in the main thread. Children are forks of this process. If the program has left threads or open
+    connections, they must be spawned instead, which needs ``load``.
 
     Process 1 of a container ignores SIGTERM until this module is imported. So import it before your slow imports.
 
@@ -110,10 +107,10 @@ def work(app: Tasks, settings: Settings, *, load: Loader | None = None) -> None:
             returns the app. The function must be defined at module level; `functools.partial` may bind its arguments.
 
     Raises:
-        UsageError: The settings or the app's database are not suitable for a worker.
+        UsageError: The settings or the app's database are not suitable for a worker, or ``load`` is needed.
         KvorumError: A permanent error occurred, such as a missing permission.
     """
-    _work(app, settings, Program.guessed(app) if load is None else Program.named(load))
+    _work(app, settings, None if load is None else Program.named(load))
 
 
 def _work(app: Tasks, settings: Settings, program: Program | None) -> None:

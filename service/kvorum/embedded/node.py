@@ -33,12 +33,13 @@ from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings, Wa
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
-from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
+from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork, not_for_children
 from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 from kvorum.storage.layout import LOCK
 from kvorum.storage.pin import explained
+from kvorum_idl.descriptors import making_own_pipes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -134,8 +135,9 @@ class EmbeddedNode:
         self._claim = claim
         self._listener: Listener | None = None
         self._temporary = temporary
-        self._loop = uvloop.new_event_loop()
-        self._loop.set_default_executor(_Executor())
+        with making_own_pipes():
+            self._loop = uvloop.new_event_loop()
+        self._loop.set_default_executor(_Executor(thread_name_prefix="kvorum"))
         self._loop.set_exception_handler(self._unhandled)
         self._failure: BaseException | None = None
         self._node: Node | None = None
@@ -277,6 +279,7 @@ class EmbeddedNode:
             msg = f"the embedded database has stopped: {self._failure or ENDING}"
             raise ConnectionRefusedError(msg)
         ours, theirs = socket.socketpair()
+        not_for_children.add(theirs)
         self._unaccepted.add(theirs)
         self._soon(lambda: self._accept(theirs))
         if self._ended.done():

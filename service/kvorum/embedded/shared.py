@@ -20,7 +20,15 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded import node as embedded
 from kvorum.embedded.node import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
-from kvorum.embedded.owner_socket import Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
+from kvorum.embedded.owner_socket import (
+    Claim,
+    ClaimedError,
+    Held,
+    dial,
+    has_candidate,
+    not_for_children,
+    stand_for_owner,
+)
 from kvorum.storage.data_directory import DirectoryInUseError
 from kvorum.storage.layout import LOG, SOCKET
 from kvorum.storage.pin import leads_to
@@ -163,6 +171,8 @@ class SharedNode:
         except OSError as error:
             msg = f"cannot connect to {self._path / SOCKET}: {error}"
             raise StartupError(msg) from error
+        if self._line is not None:
+            not_for_children.add(self._line)
         return self._line is not None
 
     def _is_there(self) -> bool:

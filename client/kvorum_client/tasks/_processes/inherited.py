@@ -50,7 +50,8 @@ def _threads() -> list[str]:
     return sorted({name for name in names.values() if not name.startswith(OWN_THREADS)})
 
 
-def _all(*kinds: type) -> list[Any]:
+def instances(*kinds: type) -> list[Any]:
+    """All objects of these classes that are not frozen."""
     return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
 
 
@@ -64,7 +65,7 @@ def _flush(objects: list[Any]) -> None:
 def flush_files() -> None:
     """An exit handler. Python's exit leaves a file's buffer unwritten if a daemon thread can reach the file."""
     gc.unfreeze()
-    _flush(_all(*_FILES))
+    _flush(instances(*_FILES))
 
 
 class Inherited:
@@ -73,9 +74,9 @@ class Inherited:
     def __init__(self) -> None:
         gc.unfreeze()
         numpy = getattr(sys.modules.get("numpy.random"), "BitGenerator", random.Random)
-        self._generators = _all(random.Random, numpy)
-        self._files = weakref.WeakSet(_all(*_FILES))
-        _flush([*_all(logging.Handler), *self._files])
+        self._generators = instances(random.Random, numpy)
+        self._files = weakref.WeakSet(instances(*_FILES))
+        _flush([*instances(logging.Handler), *self._files])
         gc.freeze()  # a collection would write to every shared page
 
     def begin(self) -> None:
@@ -91,10 +92,12 @@ class Inherited:
         for finalizer in [*vars(weakref.finalize)["_registry"]]:
             finalizer.atexit = False
         getattr(sys.modules.get("multiprocessing.process"), "_children", set()).clear()
+        if forkserver := sys.modules.get("multiprocessing.forkserver"):
+            forkserver._forkserver._forkserver_pid = None  # noqa: SLF001 - so that it starts a server of its own
 
     def end(self) -> None:
         """In the child: do what Python does at its exit. A fork cannot exit so, since its stack is the parent's."""
         atexit.unregister(flush_files)  # its search would copy all shared pages
         vars(threading)["_shutdown"]()
         atexit._run_exitfuncs()  # noqa: SLF001 - there is no other way
-        _flush([*self._files, *_all(*_FILES)])
+        _flush([*self._files, *instances(*_FILES)])

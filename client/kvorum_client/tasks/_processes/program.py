@@ -8,7 +8,6 @@ import importlib
 import importlib.machinery
 import importlib.util
 import inspect
-import logging
 import os
 import pickle
 import pkgutil
@@ -20,8 +19,6 @@ from kvorum_client._connections.own_name import name_program, program_name
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.tasks._api.naming import importable_name
 from kvorum_client.tasks._api.settings import UsageError
-from kvorum_client.tasks._logging.failures import variables_of
-from kvorum_client.tasks._processes.inherited import lost_threads
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -63,8 +60,6 @@ class Program:
     """Pickled, since unpickling imports the program."""
     script: tuple[str, str] | None = None
     """The name and the file of the main module, if that is imported first."""
-    is_guessed: bool = False
-    """Nobody has said that the loader sets up all that the tasks need."""
     directory: str = dataclasses.field(default_factory=os.getcwd)
     variables: dict[str, str] = dataclasses.field(default_factory=lambda: dict(os.environ))
     path: list[str] = dataclasses.field(default_factory=lambda: [*map(str, sys.path)])
@@ -84,18 +79,6 @@ class Program:
             raise UsageError(msg) from None
         return cls(pickled, _script() if b"__main__" in pickled else None)
 
-    @classmethod
-    def guessed(cls, app: Tasks) -> Self | None:
-        """By a module that has the app as a variable, if there is one. That of a task is preferred."""
-        script = _script()
-        homes = [task.function.__module__ for task in app.tasks.values() if inspect.isfunction(task.function)]
-        for name in dict.fromkeys([*homes, *sys.modules]):
-            if name not in {"__main__", "__mp_main__"} or script:
-                for key, value in [*variables_of(sys.modules.get(name)).items()]:
-                    if value is app:
-                        return cls(pickle.dumps(f"{name}:{key}"), script, is_guessed=True)
-        return None
-
     def with_names_of(self, app: Tasks) -> Self:
         """The same, for children that run every job which this app finds a task for."""
         return dataclasses.replace(self, former_names=app.former_names)
@@ -114,23 +97,11 @@ class Program:
         app.former_names |= self.former_names
         return app
 
-    def traits(self, app: Tasks) -> dict[str, object]:
-        """What must be equal in the parent and in a child. A guess may miss what a script sets up before it works."""
-        address = getattr(app.connection.url, "address", None)
-        always = {"tasks": sorted(app.tasks), "database": address and address.directory}  # other parts may vary
-        if not self.is_guessed:
-            return always
-        functions = {name: task.function for name, task in app.tasks.items() if inspect.isfunction(task.function)}
-        return always | {
-            "hooks": len(app.around),
-            "threads": bool(lost_threads()),
-            "log handlers": [type(each).__name__ for each in logging.root.handlers],
-            "settings of Sentry": getattr(sys.modules.get("sentry_sdk"), "is_initialized", bool)(),
-            "global variables": {
-                name: [type(each.__globals__.get(used)).__name__ for used in each.__code__.co_names]
-                for name, each in functions.items()
-            },
-        }
+
+def traits(app: Tasks) -> dict[str, object]:
+    """What must be equal in the parent and in a child. Other parts of the URL may vary."""
+    address = getattr(app.connection.url, "address", None)
+    return {"tasks": sorted(app.tasks), "database": address and address.directory}
 
 
 def _script() -> tuple[str, str] | None:

@@ -23,9 +23,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.tasks._api.settings import UsageError
 from kvorum_client.tasks._logging import logs
-from kvorum_client.tasks._processes import child, forker
+from kvorum_client.tasks._processes import channels, child, forker
 from kvorum_client.tasks._processes.child import Messages
 from kvorum_client.tasks._processes.inherited import Inherited, flush_files, lost_threads
+from kvorum_client.tasks._processes.program import traits
 from kvorum_client.toolkit import never_own
 from kvorum_idl.clock import monotonic
 
@@ -57,36 +58,49 @@ def fork_server(
     app: Tasks, settings: Settings, program: Program | None, is_stopped: Callable[[], bool]
 ) -> Iterator[socket.socket]:
     """Set up the log, and run a fork server for the ``start_method``; gives its socket."""
-    traits = program.traits(app) if program and settings.start_method != "fork" else {}
     logs.set_up(settings.level)
     is_asked = settings.start_method == "spawn"
-    threads = ", ".join(lost_threads()[:5]) if settings.start_method == "auto" else ""
-    if is_asked or threads or (settings.start_method == "auto" and sys.platform == "darwin"):
-        why = f"the program has started threads ({threads}), which a fork would lack" if threads else ""
+    why, shared = _against_fork() if settings.start_method == "auto" else ("--start-method is spawn" * is_asked, [])
+    if why and program is None:
+        msg = f"{why}, so each child must load the program itself: call work with load="
+        raise UsageError(msg)
+    if settings.start_method == "auto" and sys.platform == "darwin":
+        why = why or "a fork is not safe on macOS"
+    if why:
         with contextlib.ExitStack() as undo:
             try:
                 if program is None:
-                    msg = "no module that can be imported has the app: call work with load="
+                    msg = "work has no load="
                     raise _TrialError(msg)
-                log.info("%seach child imports the program itself", why and f"{why}, so ")
+                log.info("%s, so each child imports the program itself", why)
                 server = undo.enter_context(_spawned(program.with_names_of(app), settings.level))
-                _try(server, program, traits, math.inf if is_asked else TRIAL_S, is_stopped)
+                _try(server, traits(app), math.inf if is_asked else TRIAL_S, is_stopped)
             except _TrialError as problem:
                 if is_asked:
                     msg = f"--start-method spawn: {problem}"
                     raise UsageError(msg) from None
-                text = "%s, so a task may hang. Children are forks all the same, because %s"
-                log.warning(text, why or "a fork is not safe on macOS", problem)
+                log.warning("%s, so a task may hang or fail. Children are forks all the same, because %s", why, problem)
             else:
                 yield server
                 return
-    with _forked(app) as server:
+    with _forked(app, shared) as server:
         yield server
 
 
+def _against_fork() -> tuple[str, list[channels.Channel]]:
+    """Why a fork is not safe, or no text; and what forks must not share."""
+    threads, shared, reasons = lost_threads(), channels.shared(), []
+    if threads:
+        reasons.append(f"has started threads ({', '.join(threads[:5])}), which a fork would lack")
+    if names := [*dict.fromkeys(each.name for each in shared)]:
+        reasons.append(f"has left open what forks would share ({', '.join(names[:5])})")
+    return f"the program {', and '.join(reasons)}" if reasons else "", shared
+
+
 @contextlib.contextmanager
-def _forked(app: Tasks) -> Iterator[socket.socket]:
+def _forked(app: Tasks, shared: list[channels.Channel]) -> Iterator[socket.socket]:
     def live(line: socket.socket) -> None:
+        channels.cut(shared)
         if birth := forker.serve(line):
             never_own()
             inherited.begin()
@@ -118,9 +132,7 @@ def _spawned(program: Program, level: str) -> Iterator[socket.socket]:
         yield ours
 
 
-def _try(
-    server: socket.socket, program: Program, traits: dict[str, object], most_s: float, is_stopped: Callable[[], bool]
-) -> None:
+def _try(server: socket.socket, wanted: dict[str, object], most_s: float, is_stopped: Callable[[], bool]) -> None:
     """Wait until the first child has imported the program, and compare what it has got."""
     ours, theirs = forker.socket_pair()
     messages, answers, deadline = Messages(ours), list[tuple[int, Any]](), monotonic() + most_s
@@ -141,9 +153,8 @@ def _try(
     if isinstance(found := answers[0][1], str):
         msg = f"a second import of the program fails: {found}"
         raise _TrialError(msg)
-    if others := [name for name in traits if traits[name] != found[name]]:
-        hint = ": set them up in a function, and give that to work as load=" * program.is_guessed
-        msg = f"a second import of the program gives other {' and '.join(others)}{hint}"
+    if others := [name for name in wanted if wanted[name] != found[name]]:
+        msg = f"a second import of the program gives other {' and '.join(others)}"
         raise _TrialError(msg)
 
 
@@ -176,7 +187,7 @@ def main(descriptor: int) -> None:
         return
     if birth.is_spare:
         with line:
-            line.sendall(Messages.pack(0, program.traits(app)))
+            line.sendall(Messages.pack(0, traits(app)))
             line = socket.socket(fileno=socket.recv_fds(line, 1, 1)[1][0])
     logs.set_up(level)
     forker.let_stops_pass()  # the import may have taken them
