@@ -8,6 +8,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, TypedDict
 
+import anyio
 import pytest
 from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.base import id as ids
@@ -257,6 +258,17 @@ def test_a_run_that_lost_its_lock_saves_nothing_more(url):
     with pytest.raises(kvorum.LeaseLostError), saver.lock("chat"):
         graph.invoke({"log": ["question"]}, THREAD, durability="sync")
     assert graph.get_state(THREAD).values["log"] == ["question"]
+
+
+async def test_a_cancelled_run_releases_its_lock(kvorum_db):
+    """Starlette cancels through anyio when a browser hangs up, and anyio cancels again at every await."""
+    saver = KvorumSaver(kvorum_db)
+    for _ in range(20):
+        with anyio.CancelScope() as scope:
+            async with saver.alock("chat", timeout=30, ttl=600):
+                scope.cancel()
+                await anyio.sleep_forever()
+        assert scope.cancelled_caught
 
 
 def test_wrong_arguments_delete_nothing(kvorum_db):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any, cast
 
+from kvorum_client._base.cleaning_up import finish
 from kvorum_client._sharing.databases import (
     close_shared,
     name_of,
@@ -94,3 +96,8 @@ class Connection:
         if (bridge := self._bridge) is None:
             return await work
         return await bridge.arun(work)
+
+    async def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
+        """Like `arun`, but the work goes on if the caller is cancelled."""
+        loop = asyncio.get_running_loop() if (bridge := self._bridge) is None else bridge.thread.loop
+        await finish(asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop)))

@@ -122,7 +122,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
                 await self._arun(_acquire(lock, thread_id))
                 yield
             finally:
-                await self._arun(_release(lock))
+                await self._connection.clean_up(_release(lock))
 
     @contextlib.contextmanager
     def _noted(self, thread: str, timeout: Seconds | None, ttl: Seconds) -> Iterator[AsyncLock]:

@@ -89,8 +89,9 @@ class AsyncQueue:
         """Call `stop`, and requeue the unfinished jobs that `take` has returned."""
         self._closed = True
         self.stop()
-        while (taker := self._idle_taker()) is not None:
-            await on_loop(taker.close())
+        async with contextlib.AsyncExitStack() as closing:  # a cancellation must skip none
+            for taker in iter(self._idle_taker, None):
+                closing.push_async_callback(lambda each: on_loop(each.close()), taker)
 
     def stop(self) -> None:
         """

@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
+from kvorum_client._base.cleaning_up import finish
 from kvorum_client._base.outage import Outage
 from kvorum_client._calls.watch import on_demand
 from kvorum_client._jobs import job_clock
@@ -328,6 +329,9 @@ class Taker:
 
     async def close(self, *, died: bool = False) -> None:
         """Put back what it holds, on the loop. If the cluster does not answer soon, the end of the lease does that."""
+        await finish(asyncio.create_task(self._close(died=died)))
+
+    async def _close(self, *, died: bool) -> None:
         self._close_watch()
         self._spare.clear()
         try:

@@ -11,6 +11,7 @@ import socket
 import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
+from kvorum_client._base.cleaning_up import see_through
 from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
@@ -246,7 +247,7 @@ class AsyncLock:
                 lease = await self._acquire(limit, None if self._timeout is None else asked_at + self._timeout)
         except (Exception, asyncio.CancelledError) as problem:
             if (leaving := self._leave()) is not None:
-                await asyncio.wait((leaving,), timeout=LEAVE_S)
+                await see_through(leaving, LEAVE_S)
             if isinstance(problem, TimeoutError):
                 raise TimeoutError(self._obstacle) from None
             raise

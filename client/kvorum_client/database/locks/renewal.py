@@ -10,6 +10,7 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Self, cast
 
+from kvorum_client._base.cleaning_up import GRACE_S, see_through
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
@@ -343,6 +344,10 @@ class Renewal(KeptLease):
             raise _lost(msg + self._stall + self._refusal) from problem
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
+        except asyncio.CancelledError:
+            if here.host is None:  # else the blocking caller has the loop do that
+                await see_through(self.give_up(), GRACE_S)
+            raise
         except LeaseNotFoundError as error:
             pass_on(error)
             if problem is None:
@@ -413,12 +418,7 @@ class Holding:
     async def finish(self) -> None:
         """End the block; raises LeaseLostError if it was lost before."""
         assert self._lease is not None
-        try:
-            await self._lease.end()
-        except asyncio.CancelledError:
-            if here.host is None:  # else the blocking caller has the loop do that
-                self.give_up()
-            raise
+        await self._lease.end()
 
 
 def _lost(text: str) -> LeaseLostError:

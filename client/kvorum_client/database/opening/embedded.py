@@ -11,6 +11,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, cast
 
 from kvorum_client._base import beside_gevent
+from kvorum_client._base.cleaning_up import finish
 from kvorum_client._base.inline import here
 from kvorum_client._calls.calls import NOTHING_NEW
 from kvorum_client._calls.direct import DirectCaller
@@ -232,6 +233,9 @@ class EmbeddedClient(OwnedClient):
 
     async def close(self) -> None:
         """Close the connections, then the node. Others in this process may share it, so it is left only once."""
+        await finish(asyncio.create_task(self._close()))
+
+    async def _close(self) -> None:
         await super().close()
         if self._leave.detach():
             await self._node.close()
