@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import logging
 import os
 import pkgutil
 import re
@@ -24,6 +23,13 @@ _TAKEN_FOR_A_HOST: Final = re.compile(
 )
 """Such as ``file:./data``, for which kombu would look for RabbitMQ. ``memory://`` and ``file:5672`` are kombu's own."""
 
+_NO_MESSAGE_QUEUE: Final = (
+    "Socket.IO's message_queue=URL and KombuManager exchange no messages with a KvorumManager. "
+    "Import KvorumManager from kvorum_client.backends.socketio. "
+    "In a server, write SocketIO(app, client_manager=KvorumManager(URL)). "
+    "In other processes, write KvorumManager(URL, write_only=True).emit(event, data)"
+)
+
 
 def shown(url: str) -> str:
     """The URL without options and without a login. kvorum refuses a token in either place, but users try both."""
@@ -32,17 +38,6 @@ def shown(url: str) -> str:
     if "@" in url[len(place) :]:  # a password with one of those signs, or an option with an @
         return re.sub(r"(?s)//.*", "//", place)
     return re.sub(r"(?s)//.*@", "//", place)
-
-
-@functools.cache
-def _warn_of_message_queue() -> None:
-    """Once in a process. It is no error: servers that all use ``message_queue`` do reach each other through kombu."""
-    logging.getLogger("kvorum").warning(
-        "Socket.IO's message_queue=URL and KombuManager exchange no messages with a KvorumManager. "
-        "Import KvorumManager from kvorum_client.backends.socketio. "
-        "In a server, write SocketIO(app, client_manager=KvorumManager(URL)). "
-        "In other processes, write KvorumManager(URL, write_only=True).emit(event, data)"
-    )
 
 
 def _prepare_next_children() -> None:
@@ -71,10 +66,10 @@ def _teach() -> None:
             rest = hostname[found.end() :]
             is_bare_name = found[0].lower().endswith("file:") and re.match(r"[^/.~?]", rest)
             hostname = f"kvorum+{found[1]}://{'./' if is_bare_name else ''}{rest}"
-        initialise(self, hostname, *args, **kwargs)
         caller = sys._getframe(1).f_globals.get("__name__")  # noqa: SLF001 - documented
         if caller == "socketio.kombu_manager" and re.match(r"kvorums?[:+]", str(hostname)):
-            _warn_of_message_queue()
+            raise ValueError(_NO_MESSAGE_QUEUE)
+        initialise(self, hostname, *args, **kwargs)
 
     @functools.wraps(sanitize)
     def with_several_ports(url: Any, *args: Any, **kwargs: Any) -> Any:

@@ -22,6 +22,7 @@ from kvorum_client import Transaction, Watch
 from kvorum_client.backends._messages.inbox import Inbox
 from kvorum_client.backends.channels import KvorumChannelLayer as Layer
 from kvorum_client.backends.connection import in_memory
+from tests.support.cancelling import cancel_for_good
 
 WAIT_S = 60
 SETTINGS = {"default": {"BACKEND": "kvorum_client.backends.channels.KvorumChannelLayer", "CONFIG": {"url": "memory:"}}}
@@ -167,8 +168,8 @@ async def test_a_cancelled_receive_loses_nothing(db, shared):
         receiving = asyncio.create_task(layer.receive(channel))
         sending = asyncio.create_task(layer.send(channel, {"n": n}))
         await asyncio.sleep(n / 10_000)
-        receiving.cancel()
-        await asyncio.wait([receiving, sending])
+        await cancel_for_good(receiving, pause_s=0)
+        await sending
         got += [] if receiving.cancelled() else [receiving.result()["n"]]
     assert got + await rest(layer, channel) == [*range(40)]
 
@@ -226,16 +227,18 @@ async def test_many_sockets_cost_one_watch_and_few_commits(db, monkeypatch):
     assert len(commits) < 20
 
 
-async def test_the_bytes_of_all_processes_are_limited(db, caplog):
-    """Sockets can still join."""
+async def test_the_bytes_of_all_processes_are_limited(db):
+    """A sender hears of it. Sockets can still join."""
     layers = [Layer(db, bytes_per_minute=25_000) for _ in range(4)]
     channel = await member(layers[0], "g")
-    for n, layer in enumerate(layers):
+    for n, layer in enumerate(layers[:2]):
         await layer.group_send("g", {"n": n, "b": bytes(10_000)})
+    for layer in layers[2:]:
+        with pytest.raises(kvorum.OverloadedError, match="room for 25,000 bytes"):
+            await layer.group_send("g", {"n": 2, "b": bytes(10_000)})
     with pytest.raises(ChannelFull):
         await layers[0].send("work", {"b": bytes(10_000)})
     assert await rest(layers[0], channel) == [0, 1]
-    assert "room for 25,000 bytes" in caplog.text
 
 
 async def test_messages_leave_room_below_the_quota(tmp_path):
@@ -246,8 +249,10 @@ async def test_messages_leave_room_below_the_quota(tmp_path):
         with kvorum.connect(cluster.url) as db:
             layer = Layer(db)
             channel = await member(layer, "g")
-            for n in range(60):
-                await layer.group_send("g", {"n": n, "b": os.urandom(1_000_000)})
+            await layer.group_send("g", {"n": 0, "b": os.urandom(1_000_000)})
+            for n in range(1, 60):
+                with pytest.raises(kvorum.OverloadedError, match="quota"):
+                    await layer.group_send("g", {"n": n, "b": os.urandom(1_000_000)})
             assert await rest(layer, channel) == [0]
             db.set("session", "ana")
 

@@ -151,8 +151,9 @@ async def test_settings_may_be_text():
             while not manager._topics.watched:
                 await asyncio.sleep(0.01)
             sender = KvorumManager(db, write_only="true", bytes_per_minute="1000")
-            for room in ("too large" * 200, "small"):
-                sender.close_room(room)
+            with pytest.raises(kvorum.OverloadedError):
+                sender.close_room("too large" * 200)
+            sender.close_room("small")
             assert await rooms.get() == "small"
         manager.thread.cancel()
 
@@ -209,3 +210,13 @@ async def test_emit_raises_in_an_outage():
         await AsyncKvorumManager(url, write_only=True).emit("news", 1)
     with pytest.raises(kvorum.UnavailableError):
         await asyncio.to_thread(KvorumManager(url, write_only=True).emit, "news", 1)
+
+
+async def test_emit_raises_beyond_the_bytes_of_a_minute():
+    """On both faces. A message that fits is sent, also in the same commit."""
+    with kvorum.connect("memory:") as db:
+        sender = AsyncKvorumManager(db, write_only=True, bytes_per_minute=5000)
+        large, small = await asyncio.gather(*(sender.emit("news", "x" * n) for n in (6000, 1)), return_exceptions=True)
+        assert (isinstance(large, kvorum.OverloadedError), small) == (True, None)
+        with pytest.raises(kvorum.OverloadedError, match="not sent.*bytes_per_minute"):
+            KvorumManager(db, write_only=True, bytes_per_minute=5000).emit("news", "x" * 6000)

@@ -21,6 +21,7 @@ from kvorum_client.backends._messages.topics import (
     MESSAGE_BYTES_MAX,
     Batch,
     Heard,
+    NoRoomError,
     Topic,
     Topics,
     log,
@@ -261,8 +262,11 @@ class KvorumChannelLayer(BaseChannelLayer):
         process, body = self._process, _encoded(message)
         is_full = (inbox := process.inboxes.get(channel)) is not None and not inbox.room()
         write = partial(process.put, channel, body)
-        if is_full or not await self._connection.arun(process.post(write, len(body))):
-            raise ChannelFull(channel)
+        try:
+            if is_full or not await self._connection.arun(process.post(write, len(body))):
+                raise ChannelFull(channel)
+        except NoRoomError as problem:
+            raise ChannelFull(channel) from problem
 
     async def receive(self, channel: str) -> Any:
         """Wait for the next message of a channel, also through an outage."""
@@ -276,7 +280,7 @@ class KvorumChannelLayer(BaseChannelLayer):
         try:
             return _CODEC.decode(await self._connection.arun(process.take(channel, claims)))
         except asyncio.CancelledError:
-            await self._connection.arun(process.give_back(claims))
+            await self._connection.clean_up(process.give_back(claims))
             raise
 
     async def group_add(self, group: str, channel: str) -> None:
@@ -293,7 +297,7 @@ class KvorumChannelLayer(BaseChannelLayer):
         await self._connection.arun(self._process.change(verb, group, channel))
 
     async def group_send(self, group: str, message: dict[str, Any]) -> None:
-        """Send a message to each member of a group that is not full."""
+        """Send a message to each member of a group that is not full. Beyond the limits, raises OverloadedError."""
         self.require_valid_group_name(group)
         process, body = self._process, _encoded(message)
 

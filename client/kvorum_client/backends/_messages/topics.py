@@ -53,9 +53,13 @@ BATCHES_MAX: Final = 64
 log: Final = logging.getLogger("kvorum")
 
 
+class NoRoomError(OverloadedError):
+    """The messages of this minute have used up their bytes."""
+
+
 class _Write(NamedTuple):
     fill: Callable[[Batch], Awaitable[bool]]
-    """Returns False if it has dropped its message."""
+    """Returns False if the channel is full."""
     size: int
     outlasts_outage: bool
 
@@ -72,7 +76,7 @@ class Batch:
     def __init__(self, db: AsyncDatabase) -> None:
         self.space, self.made_at, self.size = db.space, monotonic(), 0
         self.writes: list[_Write] = []
-        self.outcome: list[bool] | Exception = []
+        self.outcome: list[bool | NoRoomError] | Exception = []
         self.is_open, self.tried, self.heard = True, asyncio.Event(), asyncio.Event()
         self.topics: list[Topic] = []
         self.lengths: dict[str, int] = {}
@@ -96,10 +100,12 @@ class Batch:
         await self.tried.wait()
         if isinstance(outcome := self.outcome, Exception):
             raise outcome
+        if isinstance(result := outcome[number], NoRoomError):
+            raise result
         if self.topics and self.topics[-1][0] == "echo":
             with contextlib.suppress(TimeoutError):
                 await asyncio.wait_for(self.heard.wait(), 1)
-        return outcome[number]
+        return result
 
 
 class Topics:
@@ -171,7 +177,7 @@ class Topics:
         self, write: Callable[[Batch], Awaitable[bool]], size: int = 0, *, outlasts_outage: bool = False
     ) -> bool:
         """
-        Write, and return whether there was room. A message has a size. Raises in an outage, as any call does.
+        Write, and return whether the channel had room. A message has a size. Raises in an outage, and `NoRoomError`.
 
         A write that ``outlasts_outage`` raises too, but is tried further. It does not wait in an outage that is known.
         """
@@ -191,12 +197,11 @@ class Topics:
             raise UnavailableError(msg)
         return await batch.result(number - 1)
 
-    def drop(self, reason: str) -> bool:
+    def drop(self, reason: str) -> None:
         """Warn, at most once a minute."""
         if monotonic() >= self._quiet_until:
             self._quiet_until = monotonic() + 60
             log.warning("messages are dropped: %s", reason)
-        return False
 
     async def _write(self) -> None:
         while self._outbox:
@@ -224,7 +229,7 @@ class Topics:
                 )
         return bool(first.writes) and monotonic() <= first.made_at + self.expiry
 
-    async def _fill(self, tr: Transaction) -> list[bool]:
+    async def _fill(self, tr: Transaction) -> list[bool | NoRoomError]:
         batch, counter = self._outbox[0], self.db.space.pack("spent")
         spent, members = await tr.snapshot.get_many([counter, self.db.space.pack("members")])
         if batch.size and monotonic() >= self._budget_until:  # history keeps messages for some minutes
@@ -234,11 +239,11 @@ class Topics:
             self._budget_until = monotonic() + 10
         batch.tr, batch.is_open, batch.has_members = tr, False, members is not None
         batch.topics, batch.lengths, batch.spent = [], {}, 0
-        room, done = self._budget - int.from_bytes(spent or b"", "little"), []
-        reason = f"a minute has room for {self._budget:,} bytes; see bytes_per_minute, and the store's quota"
+        room, done = self._budget - int.from_bytes(spent or b"", "little"), list[bool | NoRoomError]()
+        reason = f"not sent: a minute has room for {self._budget:,} bytes; see bytes_per_minute, and the store's quota"
         for write, size, _ in batch.writes:
             fits = not size or batch.spent + size <= room
-            done.append(await write(batch) if fits else self.drop(reason))
+            done.append(await write(batch) if fits else NoRoomError(reason))
         if any(map(self._hears, batch.topics)):
             self._unheard[echo := secrets.token_bytes(8)] = batch
             await batch.cast(("echo", self.id), echo)
