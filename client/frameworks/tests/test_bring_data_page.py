@@ -73,6 +73,11 @@ def test_csv_file_gives_the_same_records_however_it_was_saved(run, url, tmp_path
         (b"Title\nid,name\n1,a\n1,b\n", "line 4: the id '1' is empty or repeated"),
         (b"id,price\n1,2\n2,3,50\n", "line 3: the cells don't match"),
         (b'id,name\n1,"a\n2,b\n', "line 3: unexpected end"),
+        (b"Sorted by;id\nid;name\n1;a\n", "lines [1, 2] could be the header"),
+        (b"Sorted by;id\n\nid,name\n1,a\n", "lines [1, 3] could be the header"),
+        (b"id,sum\n7,1\n7 Total,1\n8,2\n", "'7 Total' looks like a total"),
+        (b"id;sum\n7;1\nZwischensumme;1\n8;2\n", "'Zwischensumme' looks like a total"),
+        (b"id;sum\ntea;1,5\nrice;2\nRazem;3,5\n", "'Razem' looks like a total"),
     ],
 )
 def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, cause):
@@ -80,6 +85,24 @@ def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, c
     (tmp_path / "in.csv").write_bytes(content)
     done = run("from_csv.py", "in.csv", "customer", "id")
     assert (done.returncode, cause in done.stderr, (tmp_path / "data").exists()) == (1, True, False), done.stderr
+
+
+@pytest.mark.parametrize(
+    ("content", "options", "stored"),
+    [
+        (b'"Customer\nname",id\r\nShop,7\r\n', [], {"7": {"Customer name": "Shop", "id": "7"}}),
+        (b"Sorted by;id\nid;name\n7;Shop\n", ["--header", "2"], {"7": {"id": "7", "name": "Shop"}}),
+        (b"id,trade\nTotal,oil\n", ["--no-totals"], {"Total": {"id": "Total", "trade": "oil"}}),
+        (b"id,n\na,1\nb,2\nc,4\n", [], {key: {"id": key, "n": n} for key, n in zip("abc", "124", strict=True)}),
+    ],
+    ids=["wrapped heading", "chosen header", "no total", "words as keys"],
+)
+def test_header_and_rows_are_told_apart(run, url, tmp_path, content, options, stored):
+    """An option settles what the file leaves open."""
+    (tmp_path / "in.csv").write_bytes(content)
+    assert run("from_csv.py", "in.csv", "customer", "id", *options).stderr == ""
+    with kvorum.connect(url) as db:
+        assert dict((db / "customer").items()) == stored
 
 
 def test_redis_types_and_ttls_arrive(run, url, tmp_path):
