@@ -26,7 +26,7 @@ print(client.get(f"/jobs/{job}").text)
 
 @pytest.mark.parametrize("framework", CLIENTS)
 def test_view_returns_the_job_with_its_result(tmp_path, framework):
-    """And with no internal field."""
+    """And with neither arguments nor tracebacks."""
     (example,) = code(PAGE.read_text(), "py", f"import {framework}")
     (tmp_path / "shop.py").write_text(example)
     how = {"cwd": tmp_path, "env": os.environ | {"KVORUM_URL": (url := f"file:{tmp_path}/data")}}
@@ -36,5 +36,4 @@ def test_view_returns_the_job_with_its_result(tmp_path, framework):
             shown = json.loads(subprocess.check_output([sys.executable, "-c", program], **how))
         finally:
             worker.kill()
-    assert (shown["state"], shown["result"], shown["arguments"]) == ("done", "Hello Ana", [["Ana"], {}])
-    assert not [name for name in shown if name.startswith(("_", "stored"))]
+    assert shown == {"state": "done", "result": "Hello Ana"}
