@@ -43,18 +43,20 @@ def closes_its_own():
 
 def reads_on_the_clients_loop():
     async def read():
-        return mirror["k"], mirror.age
-    time.sleep(0.05)
-    assert loop_thread().call(read())[1] >= 0.05
+        return mirror["k"]
+    number = db.increment("k")
+    time.sleep(0.01)
+    assert loop_thread().call(read()) == number
+    mirror.refresh()
     follows()
 
 def each_thread_begins_current():
-    mirror_feed.FORK_SILENCE_S = 60
     number = db.increment("k")
     time.sleep(0.01)
     with ThreadPoolExecutor(4) as threads:
         assert [*threads.map(mirror.get, "kkkk")] == [number] * 4
 
+mirror_feed.FORK_SILENCE_S = 60
 db = kvorum.connect(sys.argv[1])
 db.set("k", 0)
 mirror = db.mirror()
@@ -67,9 +69,16 @@ async def follows_async():
     while async_mirror["k"] != number:
         await asyncio.sleep(0.01)
 
+def async_mirror_begins_current():
+    number = db.increment("k")
+    time.sleep(0.01)
+    assert async_mirror["k"] == number
+    in_child(lambda: asyncio.run(follows_async()))
+    asyncio.run(follows_async())
+
 loop, async_db = asyncio.new_event_loop(), kvorum.connect_async(sys.argv[1])
 async_mirror = loop.run_until_complete(async_db.mirror())
-in_child(lambda: (time.sleep(0.01), async_mirror["k"], asyncio.run(follows_async())))
+in_child(async_mirror_begins_current)
 loop.run_until_complete(follows_async())
 
 def is_refused():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import weakref
 from typing import TYPE_CHECKING, Any, Final
@@ -51,6 +52,18 @@ class OwnedClient(KvorumClient):
         """Become another client. What the parent has begun keeps the parent's connections, and refuses to go on."""
         if not self.caller.closed:
             self._open()
+
+    @functools.cached_property
+    def twin(self) -> OwnedClient:
+        """A client of the same database for a second event loop. It ends with this one."""
+        endpoints, options = self._arguments
+        return OwnedClient(endpoints, **options | {"observer": None, "on_wait": None})
+
+    async def close(self) -> None:
+        """See `KvorumClient.close`."""
+        if "twin" in vars(self):
+            self.twin.caller.abandon()
+        await super().close()
 
     def watch(self, *arguments: Any, **options: Any) -> Watch:
         """See `KvorumClient.watch`."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Self
 
 from kvorum_client.database.opening.loop_thread import loop_thread
+from kvorum_client.database.watches import mirror_thread
 from kvorum_client.database.watches.mirror import BaseMirror
 
 
@@ -23,16 +24,15 @@ class Mirror(BaseMirror):
 
     def refresh(self) -> None:
         """Wait until the mirror has every write that was acknowledged before this call."""
-        loop_thread().call(self._feed.refresh())
-
-    def _resume(self) -> None:
-        """A fork may be hours ago, so a child's first read waits for newer data. The loop's own thread cannot wait."""
-        feed = self._feed
-        if not (feed.is_inherited or feed.is_adrift):
-            return
-        thread = loop_thread()
-        feed.caller.check_process()
-        if feed.is_inherited and not thread.is_current:
-            thread.call(feed.refresh_after_fork())
+        if self._has_moved:
+            mirror_thread.submit(self._feed.refresh()).result()
         else:
-            feed.resume_soon(thread.loop)
+            loop_thread().call(self._feed.refresh())
+
+    def _catch_up(self) -> None:
+        """The loop's own thread cannot wait for that loop."""
+        self._client.caller.check_process()
+        if self._has_moved or loop_thread().is_current:
+            super()._catch_up()
+        else:
+            loop_thread().call(self._feed.refresh_after_fork())

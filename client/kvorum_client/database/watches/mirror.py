@@ -7,18 +7,20 @@ import copy
 import math
 import weakref
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self, cast
 
+from kvorum_client.database.opening.owned import OwnedClient
 from kvorum_client.database.values.given import timeout_of
+from kvorum_client.database.watches import mirror_thread
 from kvorum_client.database.watches.changes import watched_range
 from kvorum_client.database.watches.mirror_feed import Feed, Source
 from kvorum_client.database.watches.mirror_snapshot import MISSING, MirrorSnapshot
-from kvorum_client.errors import UnavailableError
+from kvorum_client.errors import ClientClosedError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_idl.clock import monotonic
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, ItemsView, Iterator, KeysView, ValuesView
+    from collections.abc import Awaitable, Callable, Generator, ItemsView, Iterator, KeysView, ValuesView
 
     from kvorum_client.database.values.given import Seconds
     from kvorum_client.subspace import Key
@@ -31,18 +33,51 @@ FORK_CHECK_S: Final = 0.001
 class BaseMirror(Mapping[Any, Any]):
     """The reads of both kinds of mirror."""
 
+    _has_moved = False
+    """Whether its feed runs in `mirror_thread`, with the twin of its client."""
+
     def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int, wait: Seconds | None = None) -> None:
         if type(max_bytes) is not int or max_bytes <= 0:
             msg = f"max_bytes must be a positive integer, not {max_bytes!r}"
             raise ValueError(msg)
         begin, end = watched_range(db.space, start, prefix)
         self._wait_s, self._checked_at = timeout_of(wait), -math.inf
-        self._feed = Feed(db, WatchRange(begin, end), max_bytes)
-        weakref.finalize(self, self._feed.close).atexit = False
+        self._client = db.client
+        self._adopt(Feed(db, WatchRange(begin, end), max_bytes))
+
+    def _adopt(self, feed: Feed) -> None:
+        self._feed, self._finalizer = feed, weakref.finalize(self, feed.close)
+        self._finalizer.atexit = False
 
     def _resume(self) -> None:
-        """Have the feed go on, if it is adrift."""
-        raise NotImplementedError
+        """The feed may have stood still for hours, so the first read after that waits for newer data."""
+        if self._feed.loop is not None and (self._feed.is_stranded or self._feed.is_inherited):
+            self._catch_up()
+
+    def _catch_up(self) -> None:
+        if self._may_move():
+            mirror_thread.submit(self._after_move(Feed.refresh_after_fork)).result()
+
+    def _may_move(self) -> bool:
+        (caller := self._client.caller).check_process()
+        if caller.closed:
+            self._feed.close()
+        elif isinstance(self._client, OwnedClient):
+            return True
+        elif caller.loop is not None and caller.loop.is_closed():
+            msg = "the event loop of this mirror's client has ended: open the database with connect_async"
+            raise RuntimeError(msg)
+        return False
+
+    async def _after_move(self, step: Callable[[Feed], Awaitable[None]]) -> None:
+        """In `mirror_thread`."""
+        if not self._has_moved:
+            twin = cast("OwnedClient", self._client).twin
+            twin.caller.points = self._client.caller.points
+            self._finalizer.detach()
+            self._has_moved = True
+            self._adopt(self._feed.hand_over(twin))
+        await step(self._feed)
 
     def _state(self) -> MirrorSnapshot | Exception:
         if not 0 <= monotonic() - self._checked_at < FORK_CHECK_S:
@@ -133,7 +168,7 @@ class AsyncMirror(BaseMirror):
         return self.__aenter__().__await__()
 
     async def __aenter__(self) -> Self:
-        await self._open()
+        await self._await(lambda _: self._open())
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -141,16 +176,13 @@ class AsyncMirror(BaseMirror):
 
     async def refresh(self) -> None:
         """Wait until the mirror has every write that was acknowledged before this call."""
-        await self._feed.refresh()
+        await self._await(Feed.refresh)
 
-    def _resume(self) -> None:
-        """On the loop of the database, or else on the reader's. Without a loop, the snapshot only ages."""
-        if not self._feed.is_adrift:
-            return
-        (caller := self._feed.caller).check_process()
-        if caller.closed:
-            self._feed.close()
-        elif caller.loop is not None and not caller.loop.is_closed():
-            self._feed.resume_soon(caller.loop)
-        elif asyncio._get_running_loop() is not None:  # noqa: SLF001 - documented
-            self._feed.resume()
+    async def _await(self, step: Callable[[Feed], Awaitable[None]]) -> None:
+        if not (self._has_moved or (self._feed.is_stranded and self._may_move())):
+            try:
+                return await step(self._feed)
+            except ClientClosedError:
+                if not self._has_moved:  # else a read has moved it meanwhile
+                    raise
+        return await asyncio.wrap_future(mirror_thread.submit(self._after_move(step)))

@@ -14,6 +14,7 @@ import math
 import os
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from kvorum_client._base.inline import here
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._calls.batches import key_pages
 from kvorum_client._calls.points import in_one_term
@@ -46,6 +47,8 @@ FORK_SILENCE_S: Final = 2.0
 """A child's first read gives up on a cluster that is silent, or has no leader, for so long."""
 FORK_REFUSED_S: Final = 0.25
 """The same if no address takes a connection. One address may lead to several nodes, so it gets a few tries."""
+PAUSED_S: Final = 3.0
+"""A program's event loop that has not run for about so long cannot keep a mirror current."""
 
 running: Final[set[object]] = set()
 """In a forked child also the parent's tasks: collecting those would close the parent's connections."""
@@ -64,6 +67,9 @@ class Feed:
 
     def __init__(self, db: Source, span: WatchRange, max_bytes: int) -> None:
         self._db, self._span, self._max_bytes = db, span, max_bytes
+        self._client = db.client
+        self._ran_at = math.inf
+        """When its loop was last seen to run, if that is a loop of the program."""
         self._process = self._settled_in = os.getpid()
         """Where its tasks run, and where it was refreshed last or has given that up."""
         self._leader_answered_in: int | None = None
@@ -86,7 +92,7 @@ class Feed:
     @property
     def caller(self) -> Caller:
         """That of this process."""
-        return self._db.client.caller
+        return self._client.caller
 
     @property
     def is_adrift(self) -> bool:
@@ -95,8 +101,15 @@ class Feed:
         return not self.closed and (has_ended or self._process != os.getpid())
 
     @property
+    def is_stranded(self) -> bool:
+        """Whether its loop is that of a parent process, has ended, or has paused."""
+        if self.closed or (loop := self.loop) is None:
+            return False
+        return self._process != os.getpid() or not loop.is_running() or loop.time() > self._ran_at + PAUSED_S
+
+    @property
     def is_inherited(self) -> bool:
-        """Whether its snapshot is that of a parent process, and `refresh_after_fork` has yet to end."""
+        """Whether its snapshot is from a parent process or another feed, and `refresh_after_fork` has yet to end."""
         return not self.closed and self._settled_in != os.getpid()
 
     @property
@@ -119,6 +132,14 @@ class Feed:
             self._process, self._keeper, self._watcher = os.getpid(), None, None
             self._due.set()
             self._start()
+
+    def hand_over(self, client: KvorumClient) -> Feed:
+        """End, and return a feed that goes on on the running loop. To that feed, it is as after a fork."""
+        heir = copy.copy(self)
+        vars(heir).update(_client=client, _ran_at=math.inf, _process=0, _settled_in=0, _leader_answered_in=None)
+        heir.resume()
+        self._end()
+        return heir
 
     async def open(self, wait_s: float) -> None:
         """Load in the background, and wait so long for that. An outage raises nothing."""
@@ -166,6 +187,13 @@ class Feed:
             self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
             self._keeper.add_done_callback(self._keeper_ended)
             running.add(self)
+            if here.runs is None and self._client is self._db.client:  # on a loop of the program
+                self._note_running(self._keeper)
+
+    def _note_running(self, keeper: asyncio.Task[None]) -> None:
+        if not keeper.done():
+            self._ran_at = keeper.get_loop().time()
+            keeper.get_loop().call_later(PAUSED_S / 3, self._note_running, keeper)
 
     def _keeper_ended(self, keeper: asyncio.Task[None]) -> None:
         """A loop that cancels all tasks is mostly about to close, and would abandon new ones. So wait and see."""
@@ -174,16 +202,13 @@ class Feed:
         elif not self.closed:
             keeper.get_loop().call_later(REFRESH_S_MAX, self.resume)
 
-    def resume_soon(self, loop: asyncio.AbstractEventLoop) -> None:
-        """From any thread. On the loop that has cancelled the tasks, `_keeper_ended` decides."""
-        if loop is not self.loop or self._process != os.getpid():
-            with contextlib.suppress(RuntimeError):  # the loop has just closed
-                loop.call_soon_threadsafe(self.resume)
-
     def close(self) -> None:
         """Any thread may call this, also the garbage collector's."""
-        self.closed = True
+        self._end()
         self.state = ClientClosedError("the mirror or its database is closed")
+
+    def _end(self) -> None:
+        self.closed = True
         if self._process == os.getpid():
             running.discard(self)
             self._cancel()
@@ -220,7 +245,7 @@ class Feed:
                 self._watcher = asyncio.create_task(self._watch(state.version), context=contextvars.Context())
 
     async def _keep(self) -> None:
-        outage, retry_s = Outage(self._db.client, "a mirror is not current: %s"), 1.0
+        outage, retry_s = Outage(self._client, "a mirror is not current: %s"), 1.0
         wait_s = REFRESH_S_MAX
         while True:
             with contextlib.suppress(TimeoutError):
@@ -266,7 +291,7 @@ class Feed:
 
     async def _watch(self, version: int) -> None:
         try:
-            async with self._db.client.watch(ranges=[self._span], from_version=version) as watch:
+            async with self._client.watch(ranges=[self._span], from_version=version) as watch:
                 watch.ahead.give_way()
                 calls = watch.calls
                 calls.history = self._point
@@ -320,7 +345,7 @@ class Feed:
         """Read all keys, from one history. Readers keep the old snapshot until the new one is whole."""
         self._end_watch()
         while True:
-            present = _Present(self._db.client, self._span.begin, self._span.end or b"")
+            present = _Present(self._client, self._span.begin, self._span.end or b"")
             snapshot, version = MirrorSnapshot(self._db.space, self._db.codec), None
             while version is None:
                 events, version = await present.read_page()

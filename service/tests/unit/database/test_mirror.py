@@ -19,7 +19,7 @@ import kvorum
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database.watches import changes, mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
-from tests.support.waiting import eventually, until
+from tests.support.waiting import until
 from tests.unit.database.copies import RETENTION_S, short_retention  # noqa: F401 - a fixture
 from tests.unit.database.simulation import simulated
 
@@ -462,24 +462,47 @@ def test_clear_looks_only_at_its_neighbours(db):
 
 
 @pytest.mark.slow
-def test_async_mirror_goes_on_on_the_next_loop():
-    """It needs no second await. Between the loops it ages, and it ends with its database."""
-    db = kvorum.connect_async("memory:?timeout=60")
+@pytest.mark.parametrize("loops", ["end", "pause"])
+@pytest.mark.parametrize("first", ["read", "read without a loop", "refresh"])
+def test_async_mirror_outlives_its_loop(monkeypatch, tmp_path, loops, first):
+    """Already the first read is current. The mirror then follows without any loop, and ends with its database."""
+    monkeypatch.setattr(mirror_feed, "FORK_SILENCE_S", 60)
+    monkeypatch.setattr("kvorum_client.database.watches.mirror.FORK_CHECK_S", 0)
+    db = kvorum.connect_async(url := f"file:{tmp_path}/db?timeout=60")
     mirror = db.mirror()
 
-    async def follow(number):
-        if not number:
-            await mirror
-        await db.set("k", number)
-        await eventually(lambda: mirror.get("k") == number)
+    async def load():
+        await db.set("k", 0)
+        await mirror
 
-    for number in range(3):
-        asyncio.run(follow(number))
-        age = mirror.age
-        until(lambda age=age: mirror.age > age)
-        assert mirror["k"] == number
-    asyncio.run(db.close())
+    async def view():
+        if first == "refresh":
+            await mirror.refresh()
+        return mirror["k"]
+
+    with asyncio.Runner() as runner:
+        run = asyncio.run if loops == "end" else runner.run
+        run(load())
+        with kvorum.connect(url) as writer:
+            writer.set("k", 1)
+            monkeypatch.setattr(mirror_feed, "PAUSED_S", 0)
+            assert (mirror["k"] if first == "read without a loop" else run(view())) == 1
+            writer.set("k", 2)
+            until(lambda: mirror["k"] == 2)
+            writer.set("k", 3)
+            run(mirror.refresh())
+            assert mirror["k"] == 3
+        run(db.close())
     until(lambda: not mirror.loaded)
+
+
+@simulated
+async def test_async_mirror_stays_on_a_loop_that_runs(site):
+    """It needs no second connection there."""
+    mirror = await site.connect("program").mirror()
+    for _ in range(4):
+        await asyncio.sleep(2.3)
+        assert not mirror._feed.is_stranded
 
 
 @pytest.mark.slow
@@ -566,7 +589,7 @@ async def test_child_waits_for_as_long_as_the_cluster_answers(site, monkeypatch,
     feed = mirror._feed
     feed._cancel()
     await parent.set("k", "new")
-    feed._db = child
+    feed._client = child.client
     monkeypatch.setattr(mirror_feed, "os", SimpleNamespace(getpid=lambda: 0))
     trouble(site, child)
     began = site.world.now()
