@@ -12,9 +12,9 @@ import pytest
 import trustme
 
 import kvorum_idl
-from kvorum_client import KvorumClient, Tls, Token, UnavailableError
+from kvorum_client import KvorumClient, Tls, Token
 from kvorum_client._base.times import QUESTION_S
-from kvorum_client._connections import connection
+from kvorum_client._connections import names
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.tls import connect_tls
 from tests.support.waiting import eventually
@@ -301,13 +301,27 @@ def test_slow_lookup_does_not_hold_up_the_end_of_the_program(monkeypatch):
     may_answer.set()
 
 
-async def test_client_keeps_to_its_tunnel_if_the_token_cannot_go_to_the_members(nodes, monkeypatch):
-    """There its calls would be refused for want of a login."""
-    name_members(nodes, [node.endpoint for node in nodes])
-    monkeypatch.setattr(connection, "is_private", lambda to: to.get_extra_info("peername")[1] == port_of(nodes[1]))
-    nodes[1].on("setKey", UNAVAILABLE | {"leader_endpoint": nodes[0].endpoint})
-    async with KvorumClient([nodes[1].endpoint], token=Token("secret"), timeout_s=3) as client:
-        with pytest.raises(UnavailableError):
-            await client.set(b"k", b"v")
+@pytest.mark.parametrize(("member", "token"), [("192.0.2.1", None), ("member.test", Token("secret"))])
+@pytest.mark.parametrize(
+    ("given", "leaves"),
+    [(["127.0.0.1"], False), (["tunnel.test"], False), (["service.test"], True), (["127.0.0.1", "192.0.2.2"], True)],
+)
+async def test_client_of_loopback_stays_on_its_machine_without_tls(nodes, monkeypatch, member, token, given, leaves):
+    """The given address may be a tunnel. What counts is where a name leads. Here every dial ends on loopback."""
+    loop, dialled = asyncio.get_running_loop(), set()
+    hosts = {"tunnel.test": "127.0.0.1", "member.test": "192.0.2.1", "service.test": "192.0.2.2"}
+    connect, leader = loop.create_connection, f"{member}:{port_of(nodes[0])}"
 
-    assert {*nodes[0].names()} == {"getStatus"}
+    def note_dial(new, host, port, **_):
+        dialled.add(host)
+        return connect(new, "127.0.0.1", port)
+
+    monkeypatch.setattr(names, "look_up", lambda host, _: asyncio.sleep(0, [hosts[host]]))
+    monkeypatch.setattr(loop, "create_connection", note_dial)
+    name_members(nodes, [leader, nodes[1].endpoint, nodes[2].endpoint])
+    nodes[1].on("setKey", [UNAVAILABLE | {"leader_endpoint": leader}, OK])
+    async with KvorumClient([f"{host}:{port_of(nodes[1])}" for host in given], token=token) as client:
+        await client.set(b"k", b"v")
+        await client.caller.nodes.look()
+
+    assert ("192.0.2.1" in dialled, bool(nodes[0].calls)) == (leaves, leaves)

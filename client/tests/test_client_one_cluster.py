@@ -8,7 +8,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, UnavailableError
-from kvorum_client._connections import pool
+from kvorum_client._connections import names, pool
 
 OURS, OTHER = "0a" * 16, "0b" * 16
 
@@ -184,3 +184,51 @@ async def test_greetings_answer_the_first_questions(nodes, form, monkeypatch, gi
     async with client_of(nodes[:given]) as client:
         await client.caller.nodes.look()
         assert [sum(not request.program for _, request in node.calls) for node in nodes[:given]] == [1] * given
+
+
+@pytest.fixture
+async def name(nodes, monkeypatch):
+    """One name for the three nodes. Its answers rotate. Each address stands for a port of loopback."""
+    loop = asyncio.get_running_loop()
+    ports = {f"192.0.2.{number}": int(node.endpoint.rpartition(":")[2]) for number, node in enumerate(nodes)}
+    addresses, connect = [*ports], loop.create_connection
+
+    async def look_up(*_):
+        addresses.append(addresses.pop(0))
+        return [*addresses]
+
+    monkeypatch.setattr(names, "look_up", look_up)
+    monkeypatch.setattr(
+        loop, "create_connection", lambda new, host, port, **_: connect(new, "127.0.0.1", ports.get(host, port))
+    )
+    return "db.test:9090"
+
+
+@pytest.mark.parametrize("size", [1, 2])
+async def test_name_that_leads_to_two_clusters_gets_no_call(nodes, form, name, size):
+    """Whichever address comes first. Once the stray node has stopped, the same client goes on."""
+    form(OTHER, nodes[2])
+    form(OURS, *nodes[:size])
+    if size == 1:
+        await nodes[1].stop()
+    for _ in nodes:
+        async with KvorumClient([name], timeout_s=3) as client:
+            with pytest.raises(UnavailableError, match="different clusters"):
+                await client.set(b"k", b"v")
+    async with KvorumClient([name], timeout_s=30) as client:
+        await until_refused(client)
+        assert {method for node in nodes for method in node.names()} == {"getStatus"}
+        await nodes[2].stop()
+        assert await client.get(b"k") == OURS.encode()
+
+
+@pytest.mark.parametrize(("size", "longest_s"), [(3, 0.6), (1, 2.0)])
+async def test_silent_address_of_a_name_delays_only_the_start(nodes, form, name, size, longest_s):
+    """The loop counts only the time in which it waits."""
+    form(OURS, *(nodes if size == 3 else nodes[1:2]))
+    silence(nodes[2])
+    clock = asyncio.get_running_loop().time
+    async with KvorumClient([name], timeout_s=30) as client:
+        began = clock()
+        assert await client.get(b"k") == OURS.encode()
+        assert clock() - began < longest_s

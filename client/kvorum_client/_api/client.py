@@ -31,6 +31,7 @@ from kvorum_client._calls.moments import Moments
 from kvorum_client._calls.sessions import random_client_id
 from kvorum_client._calls.watch import Watch
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX
+from kvorum_client._connections.dialling import Plain
 from kvorum_client._connections.tls import connect_tls
 from kvorum_client._connections.tokens import Token
 from kvorum_client._monitor.leader import Strategy
@@ -141,7 +142,7 @@ class KvorumClient(Reads, Inquiries):
         self.caller = self._new_caller(
             endpoints,
             self._settings,
-            connector=connector or (None if tls is None else connect_tls(tls)),
+            connector=connector or (Plain(endpoints) if tls is None else connect_tls(tls)),
             random=random or Random(),
             new_client_id=new_client_id,
             on_wait=on_wait,

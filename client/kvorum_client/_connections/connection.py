@@ -219,12 +219,6 @@ class Connection(asyncio.Protocol):
         """Whether the first request in line is so large that it may still be on its way."""
         return bool(self._calls) and self._calls[0].size > LARGE_BYTES
 
-    @property
-    def hides_token(self) -> bool:
-        """Whether there is a token that must not be sent here."""
-        assert self._transport is not None
-        return self._token is not None and bool(self._token.current()) and not is_private(self._transport)
-
     def is_known(self) -> bool:
         """Whether the node has taken the present token, if there is one."""
         return self._token is None or (self._token.current() == self._shown and not self.stranger)

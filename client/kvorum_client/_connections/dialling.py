@@ -20,16 +20,17 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
 
 from kvorum_client._base.times import HANDSHAKE_LIMIT_S, QUESTION_S, REDIAL_S, STATUS_OVERDUE_S
-from kvorum_client._connections.connection import TurnedAwayError
+from kvorum_client._connections.connection import Connection, TurnedAwayError
 from kvorum_client._connections.names import Name, look_up
-from kvorum_client.errors import CertificateRefusedError, ClientClosedError, UnavailableError
+from kvorum_client._nodes.agreement import objection_to
+from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
+from kvorum_idl.endpoints import split_endpoint
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Awaitable, Callable, Coroutine, Iterable
 
     from kvorum_client._base.retry import Deadline
-    from kvorum_client._connections.connection import Connection
     from kvorum_client._nodes.address import Address
     from kvorum_client.results import NodeStatus
 
@@ -37,24 +38,52 @@ FIRST_ADDRESS: Final = ContextVar("first_address", default=0)
 """Which of a name's addresses is tried first. It is no argument, because a program's connector may stand in between."""
 NAMES: Final[ContextVar[dict[tuple[str, int], Name] | None]] = ContextVar("names", default=None)
 """The lookups of the `Dialler` that dials, by host and port. It is no argument for the same reason."""
+ONLY_ADDRESS: Final = ContextVar("only_address", default="")
+"""The one address of a name that is to be dialled, if any."""
 
 _REACHED: Final = (ssl.SSLError, ConnectionResetError, ConnectionAbortedError)
 """Errors of an address that has accepted TCP. They say more than the refusal of another address."""
 
 
+class Plain:
+    """Connects without TLS. Loopback may be a tunnel, so other machines are dialled only if a given address is one."""
+
+    def __init__(self, given: Iterable[str]) -> None:
+        self._given, self._may_leave = {each.strip() for each in given}, False
+
+    async def __call__(
+        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+    ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        """See `pool.Connector`."""
+        is_given = (host, port) in map(split_endpoint, self._given)
+        return await connect_tcp(protocol_factory, host, port, allowed=partial(self._allowed, is_given=is_given))
+
+    def _allowed(self, addresses: list[str], *, is_given: bool) -> list[str]:
+        local = [each for each in addresses if (ip := ipaddress.ip_address(each)).is_loopback or ip.is_unspecified]
+        self._may_leave |= is_given and local != addresses
+        if not (self._may_leave or local):
+            text = "without TLS, a client that was given only loopback addresses stays on its machine"
+            raise OSError(text)
+        return addresses if self._may_leave else local
+
+
 async def connect_tcp(
-    protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
+    protocol_factory: Callable[[], asyncio.Protocol],
+    host: str,
+    port: int,
+    tls: ssl.SSLContext | None = None,
+    allowed: Callable[[list[str]], list[str]] = list,
 ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
     """Open a TCP connection on the running loop, trying every address of a name in turn; with ``tls`` encrypted."""
     begun = asyncio.get_running_loop().time()
-    addresses = await _addresses(host, port)
+    addresses = allowed(await _addresses(host, port))
     try:
         return await _connect_to(addresses, protocol_factory, host, port, tls)
     except _REACHED:
         raise
     except OSError:  # the answer may be a kept one, and the name may have moved since
         name = (NAMES.get() or {}).get((host, port))
-        present = addresses if name is None else await name.addresses_since(begun)
+        present = addresses if name is None else allowed(await name.addresses_since(begun))
         untried = [address for address in present if address not in addresses]
         if not untried:
             raise
@@ -84,7 +113,7 @@ async def _connect_to(
 
 async def _addresses(host: str, port: int) -> list[str]:
     with contextlib.suppress(ValueError):
-        ipaddress.ip_address(host)
+        ipaddress.ip_address(host := ONLY_ADDRESS.get() or host)
         return [host]
     names = NAMES.get()
     if names is None:
@@ -151,6 +180,8 @@ class Dialler:
     """Calls of `dial` that have not returned."""
     _first_address = 0
     """Which of the name's addresses has answered last."""
+    _agreed_on: str | None = None
+    """The cluster beside which no other has answered at the name's addresses."""
     _closed = False
 
     def __init__(
@@ -291,14 +322,15 @@ class Dialler:
         try:
             self._check(connection)
             self._on_open(connection)
-            connection.node_id, self._address.hides_token = self._address.only_node, connection.hides_token
+            connection.node_id = self._address.only_node
             connection.gives_way = self._address.gives_way
             greeting = connection.greet()
             connection.tell_name()
-            if answered or connection.refusal is not None:
+            others = self._other_addresses(connection)
+            if answered or others or connection.refusal is not None:
                 await asyncio.wait((greeting,))
                 self._check(connection)
-                if objection := self._hear(connection, greeting):
+                if objection := await self._compare(greeting, others) or self._hear(connection, greeting):
                     raise ConnectionError(objection)
             else:
                 # It runs before any later reply is looked at, so no hint is followed before it.
@@ -307,6 +339,35 @@ class Dialler:
             connection.abort()
             raise
         return connection
+
+    def _other_addresses(self, connection: Connection) -> list[str]:
+        """Those of a given name, beside the one that this connection has reached."""
+        known = [each for name in self._names.values() for each in name.known] if self._address.given else []
+        return [each for each in known if each not in (connection.extra_info("peername") or ())] if known[1:] else []
+
+    async def _compare(self, greeting: asyncio.Future[Any], others: list[str]) -> str:
+        """A cluster that is new here must be the only one at the name's addresses; gives the objection if it is not."""
+        if not others or greeting.exception() or (own := greeting.result()).cluster_id in (None, "", self._agreed_on):
+            return ""
+        patience_s = STATUS_OVERDUE_S + self._address.handshake_s if len(own.members or ()) > 1 else QUESTION_S
+        found = await asyncio.gather(*(self._cluster_at(each, patience_s) for each in others))
+        claims = {self._address.endpoint: own.cluster_id} | dict(zip(others, found, strict=True))
+        if not (objection := objection_to(claims)):
+            self._agreed_on = own.cluster_id
+        return objection
+
+    async def _cluster_at(self, address: str, patience_s: float) -> str | None:
+        """Ask one of the name's addresses, on a connection for nothing else. It needs a task of its own."""
+        ONLY_ADDRESS.set(address)
+        connection = self._new(Connection)
+        try:
+            async with asyncio.timeout(patience_s):
+                await self._stream(lambda: connection)
+                return cast("str | None", (await connection.greet()).cluster_id)
+        except OSError, KvorumError:
+            return None
+        finally:
+            connection.abort()
 
     def _check(self, connection: Connection) -> None:
         """Raise unless a new connection can be used."""

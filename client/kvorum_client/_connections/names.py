@@ -57,6 +57,11 @@ class Name:
             await self._has_news.wait()
         return self._outcome()
 
+    @property
+    def known(self) -> list[str]:
+        """The latest answer; empty if there is none."""
+        return [] if self._latest is None or self._latest.exception() else self._latest.result()
+
     async def addresses_since(self, begun: float) -> list[str]:
         """For a dial that has called `addresses`: the outcome of a lookup that is no older than that dial."""
         while self._latest_begun < begun and not self._is_aborted:

@@ -145,7 +145,7 @@ class LeaderTracker:
             was_divided = bool(self._agreement.objection)
             self._agreement.heard(status, now)
             self._follow_given([*self._agreement.claims.values()] if was_divided else [status], now)
-        elif objection := self._identity.objection(status) or self._token_objection(status.endpoint):
+        elif objection := self._identity.objection(status):
             return objection
         else:
             self._take_in(status, now)
@@ -193,13 +193,6 @@ class LeaderTracker:
     def note_history(self, point: str | None) -> None:
         """Keep the latest point, not the highest: after a revert, a greeting comes before any version is read."""
         self.history = point or ""
-
-    def _token_objection(self, endpoint: str) -> str:
-        """A tunnel may be private where the members' own addresses are not. There the client would have no rights."""
-        addresses = self.topology.addresses
-        if addresses[endpoint].hides_token and any(addresses[each].hides_token is False for each in self.configured):
-            return "the token cannot be sent there, because others could read it: use kvorums://"
-        return ""
 
     def lead_by(self, endpoint: str) -> None:
         """A refusal names the leader, perhaps at an endpoint that was not configured."""

@@ -94,8 +94,6 @@ class Address:
     """The error of the latest dial, if the node has refused the client's certificate."""
     is_crowded: bool = False
     """Whether a dial has met the node's limit of connections. A reply ends that, as does another failure."""
-    hides_token: bool | None = None
-    """Whether the token could not be sent on the latest connection; None before the first."""
     rush_until: float = -math.inf
     """A node that ends drops all its clients, and they all dial at once. Until then, slow handshakes are expected."""
     handshake_s: float = 0.0

@@ -13,9 +13,24 @@ from typing import TYPE_CHECKING
 from kvorum_client._base import times
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
+    from collections.abc import Collection, Mapping
 
     from kvorum_client.results import NodeStatus
+
+
+def objection_to(claims: Mapping[str, str | None]) -> str:
+    """Given the cluster at each address: names the addresses of each, if there are several; else it is empty."""
+    clusters: dict[str, list[str]] = {}
+    for address, cluster in sorted(claims.items()):
+        if cluster:
+            clusters.setdefault(cluster, []).append(address)
+    if len(clusters) < 2:
+        return ""
+    parts = "; ".join(f"{', '.join(addresses)} to {cluster}" for cluster, addresses in clusters.items())
+    return (
+        f"the given addresses belong to different clusters: {parts}. "
+        "Stop a node that was started without its data and its list of nodes, or correct the addresses"
+    )
 
 
 class Agreement:
@@ -33,7 +48,7 @@ class Agreement:
 
     def heard(self, status: NodeStatus, now: float) -> None:
         """A node has said its status at a given address."""
-        if status.cluster_id and status.cluster_id not in self._clusters():
+        if status.cluster_id and status.cluster_id not in {each.cluster_id for each in self.claims.values()}:
             self.awaited, self._outdated, self._appeared_at = {*self._given}, {*self._given}, now
         self.awaited.discard(status.endpoint)
         self._outdated.discard(status.endpoint)
@@ -58,23 +73,10 @@ class Agreement:
         """A call is refused only on fresh answers."""
         self.awaited.update(self.claims)
 
-    def _clusters(self) -> dict[str | None, list[str]]:
-        clusters: dict[str | None, list[str]] = {}
-        for endpoint, status in sorted(self.claims.items()):
-            clusters.setdefault(status.cluster_id, []).append(endpoint)
-        return clusters
-
     @property
     def objection(self) -> str:
-        """Names the addresses of each cluster, if there are several; else it is empty."""
-        clusters = self._clusters()
-        if len(clusters) < 2:
-            return ""
-        parts = "; ".join(f"{', '.join(endpoints)} to {cluster}" for cluster, endpoints in clusters.items())
-        return (
-            f"the given addresses belong to different clusters: {parts}. "
-            "Stop a node that was started without its data and its list of nodes, or correct the addresses"
-        )
+        """See `objection_to`."""
+        return objection_to({endpoint: status.cluster_id for endpoint, status in self.claims.items()})
 
     @property
     def holds_until(self) -> float:
