@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
+from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._errors import UnreadableRecordError
@@ -10,12 +11,15 @@ from kvorum_client.tables._order import sort_key
 from kvorum_client.tables._pages import Page
 from kvorum_client.tables._rows import Row, is_intact
 from kvorum_client.tables._values import value_at
+from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum_client.tables._checks import Checks
     from kvorum_client.tables._stored import Place, Spec
+
+_KEYS: Final = (str, int, UUID)
 
 type Found = tuple[bytes, bytes, bytes | None]
 """The entry that has led to a record, the record's packed key, and its stored value."""
@@ -35,7 +39,7 @@ class Reading[R]:
             if stored is None:
                 continue
             try:
-                record = self._checks.record(stored)
+                record = self.record(key, stored)
                 if self._through is None or self._has_entry(self._through, record, entry, key, stored):
                     records.append(record)
             except ValueError as error:
@@ -45,6 +49,14 @@ class Reading[R]:
         if errors and not skips:
             raise errors[0]
         return Page(records, cursor, tuple(errors))
+
+    def record(self, key: bytes, stored: bytes) -> R:
+        """The record under a packed key. An update of one with another key would overwrite that other record."""
+        record = self._checks.record(stored)
+        if not isinstance(own := getattr(record, self._place.key_field), _KEYS) or pack((own,)) != key:
+            msg = f"its field {self._place.key_field!r} is read as another key. Delete it, and put it under that key"
+            raise ValueError(msg)
+        return record
 
     def _has_entry(self, index: Spec, record: R, entry: bytes, key: bytes, stored: bytes) -> bool:
         """Whether the values that the class has read are those of the entry. The stored ones decide if they differ."""

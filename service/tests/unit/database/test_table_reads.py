@@ -184,6 +184,9 @@ def test_default_behind_a_union_is_never_written_into_another_member(db):
         new.get(db, 2)
 
 
+COPY = b'{"id":2,"name":"s3cret","$sort":{}}'
+
+
 def refuse(value):
     raise ValueError(value)
 
@@ -208,7 +211,9 @@ def test_error_names_the_record_but_shows_no_value(db, validator):
         assert "s3cret" not in f"{error} {error.__cause__} {error.__context__}"
 
 
-@pytest.mark.parametrize("damage", [b"", b"\xff", b"[1]", b'{"id": 1, "name": {"s3cret": 1}}', b'{"id":1,"$sort":7}'])
+@pytest.mark.parametrize(
+    "damage", [b"", b"\xff", b"[1]", b'{"id": 1, "name": {"s3cret": 1}}', b'{"id":1,"$sort":7}', COPY]
+)
 @pytest.mark.parametrize("unique", [False, True])
 def test_damaged_record_is_listed_replaced_and_deleted(db, damage, unique):
     """It stops no new index either."""

@@ -199,7 +199,7 @@ def test_key_is_converted_unless_a_record_has_it_as_it_is(db):
     users = table(db, new)
     users.put(db, new(id="Ana"))
 
-    with pytest.raises(kvorum.UnreadableRecordError, match="another 'id'"):
+    with pytest.raises(kvorum.UnreadableRecordError, match="'id' is read as another key"):
         users.get(db, "Ana")
     assert users.delete(db, "Ana")
     assert users.get(db, "Ana") == users.get(db, "ANA") == new(id="ana")
