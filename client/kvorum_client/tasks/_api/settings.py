@@ -52,7 +52,7 @@ class Settings:
         (
             "How child processes start. With fork, the children share one import of the program. With spawn, "
             "each child imports the program. With auto, children are spawned if the import leaves threads "
-            "running, and forked otherwise."
+            "running or connections open, and forked otherwise."
         ),
     )
 
