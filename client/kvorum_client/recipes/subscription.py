@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import functools
 import inspect
+import logging
 import math
 from collections import deque
 from typing import TYPE_CHECKING, Any, Final
@@ -57,6 +58,8 @@ GROWTH: Final = 1.05
 
 TRIES: Final = 8
 """Of a transaction that may as well be smaller. One that holds a single commit tries until its timeout."""
+
+_log: Final = logging.getLogger("kvorum")
 
 
 class _KeepsFailingError(Exception):
@@ -228,10 +231,11 @@ class AsyncSubscription:
         return not (self._splits or steps[0].is_page or any(step.events for step in steps[1:]))
 
     def _shrink(self, count: int, problem: Exception, *, is_commit: bool) -> None:
-        self._fitting = count // 2
+        self._fitting = min(count // 2, self._batch)
         self._splits |= is_commit
         if is_commit and isinstance(problem, ConflictError):
             self._hopeless = count
+            _log.warning("subscription %r splits a commit of %d changes: %s", self._name, count, problem)
 
     async def _handle(
         self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: Position, tries: float = math.inf
@@ -263,7 +267,7 @@ class AsyncSubscription:
                 key = self._db.space.unpack(key)
             msg = (
                 f"the handler of subscription {self._name!r} writes {key!r}, which the subscription follows, so it "
-                "would handle its own writes without end: narrow start or prefix, or write elsewhere"
+                "would handle its own writes without end: follow fewer keys, or write elsewhere"
             )
             raise InvalidRequestError(msg)
 

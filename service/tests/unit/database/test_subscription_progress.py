@@ -51,6 +51,15 @@ async def test_commit_that_conflicts_until_its_timeout_is_split(site):
 
 
 @simulated
+async def test_split_goes_straight_to_the_size_of_a_batch(site, caplog):
+    """Eight tries for each half would take another minute. The log names the busy key."""
+    handled, seconds = await priced(site, [40], lambda call: call % 5 == 0)
+    assert (sum(handled), seconds < 110) == (40, True)
+    assert "splits a commit of 40 changes" in caplog.text
+    assert "rate" in caplog.text
+
+
+@simulated
 async def test_commit_that_conflicts_for_less_stays_whole(site):
     """It takes more tries than a batch would get."""
     handled, _ = await priced(site, [6], lambda call: call < 20 * 6)
