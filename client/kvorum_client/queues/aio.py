@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Self, cast
 from kvorum_client._jobs import job_clock
 from kvorum_client._jobs.rules import KEY_BYTES_MAX, must_be_name
 from kvorum_client.database import AsyncTransaction, InvalidRequestError, QuotaExceededError, Subspace
+from kvorum_client.database.transactions.running import WAY_OUT, given_or_running
 from kvorum_client.queues.jobs import QUEUES, Job, Jobs, QueueStats
 from kvorum_client.queues.taker import Taker
 from kvorum_client.queues.worker import Handler, Worker
@@ -105,11 +106,11 @@ class AsyncQueue:
         self, tr: AsyncTransaction | None, name: str, step: Callable[[Transaction], Coroutine[Any, Any, T]]
     ) -> Coroutine[Any, Any, T]:
         """Do a step in the caller's transaction, which does not commit if ``await`` is forgotten; or in a new one."""
-        if tr is None:
+        if (tr := _joined(tr)) is None:
             return self.db.client.run(step)
         must_be(tr, AsyncTransaction, "tr must be the transaction that db.run passes to its function")
         if not self.db.client.owns(tr.client):
-            msg = "the transaction and the queue must come from the same call of connect"
+            msg = f"the transaction and the queue must come from the same call of connect; {WAY_OUT}"
             raise ValueError(msg)
         return must_be_awaited(tr, f"queue.{name}", step(tr.client))
 
@@ -131,7 +132,7 @@ class AsyncQueue:
             delay: Seconds before the job may run. This machine's clock sets the due time, and a worker's checks it.
             key: A deduplication key. No job is added while a job with this key waits, runs or is a dead letter.
             remember: Seconds for which ``key`` still rejects duplicates after this job has finished.
-            tr: A transaction; the job is enqueued if and when that transaction commits.
+            tr: The job is enqueued if and when this transaction commits. By default it is the running one, if any.
         """
         if value is None:
             msg = "a job needs a value other than None"
@@ -196,13 +197,12 @@ class AsyncQueue:
         Mark a job's attempt as failed, so that the job is retried later.
 
         After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
-        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``, or its writes
-        are dropped with a warning.
+        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``.
         """
         claim = self._jobs.claim_of(job)
         handled = claim.transaction
-        if tr is not None and handled is not None and handled != getattr(tr, "client", None):
-            msg = "a job of work fails together with the transaction that its handler was given, or alone"
+        if handled is not None and handled != getattr(tr, "client", None):
+            msg = "a job of work fails with its handler's transaction: pass tr=tr to keep its writes, or just raise"
             raise ValueError(msg)
 
         async def step(transaction: Transaction) -> None:
@@ -211,9 +211,7 @@ class AsyncQueue:
             await self._jobs.fail(transaction, claim, error, retry=retry)
 
         await self._within(tr, "fail", step)
-        if tr is None:
-            claim.failed = claim.given_up = True
-        else:
+        if tr is not None:
             claim.fails_with = tr.client
 
     async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
@@ -256,14 +254,20 @@ class AsyncQueue:
 
     async def retry(self, job_id: str) -> bool:
         """Requeue a dead letter at the end of the queue, with its attempts reset. Returns whether it existed."""
-        return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=True))
+        return await self._within(None, "retry", partial(self._jobs.unbury, name=job_id, retry=True))
 
     async def discard(self, job_id: str) -> bool:
         """Delete a dead letter, and return whether it existed. This also works while the store is over its quota."""
         step = partial(self._jobs.unbury, name=job_id, retry=False)
         with contextlib.suppress(QuotaExceededError):
-            return await self.db.client.run(step)
+            return await self._within(None, "discard", step)
         return await self.db.client.run(partial(step, at_quota=True))
+
+
+def _joined(tr: AsyncTransaction | None) -> Any:
+    """The given or the running transaction. A blocking queue does its steps here too."""
+    found = given_or_running(tr)
+    return getattr(found, "transaction", found) if tr is None else tr
 
 
 def must_take_two(handler: Callable[..., object]) -> None:

@@ -73,7 +73,7 @@ class Queue:
             delay: Seconds before the job may run. This machine's clock sets the due time, and a worker's checks it.
             key: A deduplication key. No job is added while a job with this key waits, runs or is a dead letter.
             remember: Seconds for which ``key`` still rejects duplicates after this job has finished.
-            tr: A transaction; the job is enqueued if and when that transaction commits.
+            tr: The job is enqueued if and when this transaction commits. By default it is the running one, if any.
         """
         return self._bridge.run(self._queue.put(value, delay=delay, key=key, remember=remember, tr=_inner(tr)))
 
@@ -100,8 +100,7 @@ class Queue:
         Mark a job's attempt as failed, so that the job is retried later.
 
         After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
-        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``, or its writes
-        are dropped with a warning.
+        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``.
         """
         self._bridge.run(self._queue.fail(job, error, retry=retry, tr=_inner(tr)))
 

@@ -50,8 +50,6 @@ class Claim:
     """The latest one that `work` has given to its handler."""
     failed: bool = False
     """By a commit of its own."""
-    given_up: bool = False
-    """The program has asked for that, so nothing was logged."""
     fails_with: Transaction | None = None
     """The latest one that was given to `fail`."""
 

@@ -97,12 +97,7 @@ class Worker:
         if claim.transaction is not None:  # it is begun again, perhaps because the job was lost
             await self._jobs.find(tr.client, claim)
         claim.transaction, self._in_handler = tr.client, True
-        try:
-            await handler(tr, job)
-        finally:
-            if claim.given_up and tr.client.has_writes:
-                text = "queue %r: job %s has failed without its handler's writes; to keep them, give tr to fail"
-                log.warning(text, self._name, job.id)
+        await handler(tr, job)
         self._in_handler = False
         await tr.client.await_steps()  # a joined function that still runs may end the job itself
         if claim.failed:

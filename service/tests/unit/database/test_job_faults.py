@@ -170,7 +170,7 @@ def test_job_fails_together_with_its_writes(queue, caplog):
         queue.fail(job, "declined", tr=tr)
         tr.add("declined")
         for other in (tr, db):
-            with pytest.raises(ValueError, match=r"already|its handler was given"):
+            with pytest.raises(ValueError, match=r"already|its handler's transaction"):
                 queue.fail(job, "twice", tr=tr) if other is tr else db.run(lambda t: queue.fail(job, "other", tr=t))
 
     queue.put(1)

@@ -26,12 +26,10 @@ def queue():
         yield made
 
 
-def test_handler_may_fail_its_job(queue, caplog):
-    """It writes nothing then, and the log says so."""
+def test_handler_cannot_fail_its_job_without_its_writes(queue):
+    """The refusal is the error of each attempt."""
     assert queue.work(lambda tr, job: (tr.set("k", 1), queue.fail(job, "no such item", retry=False)), idle=0) == 0
-    assert [(job.attempt, job.error) for job in queue.dead()] == [(1, "no such item")]
-    assert queue.db.get("k") is None
-    assert "without its handler's writes" in caplog.text
+    assert [(job.attempt, "pass tr=tr" in job.error) for job in queue.dead()] == [(2, True)]
 
 
 def test_handler_cannot_finish_its_job_without_its_writes(queue):

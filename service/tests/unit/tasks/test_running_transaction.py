@@ -1,0 +1,224 @@
+"""What a transaction's function does with tasks, schedules and queues belongs to the transaction."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kvorum
+from kvorum_client.tasks.eager import EagerWorker
+from tests.unit.tasks.programs import Program, simulated
+
+
+class Shop:
+    """Has a schedule, a waiting job and a cancelled one, and a queue with a taken job and a dead letter."""
+
+    def __init__(self, db):
+        self.db, self.app, self.queue = db, kvorum.Tasks(db), kvorum.Queue(db, "mail")
+        self.pay = self.app.task(name="pay", queue="bank")(lambda: None)
+        self.bank = self.app.queue("bank")
+        self.app.set_schedule("old", self.pay, every=3600)
+        self.waiting, self.cancelled = self.pay.enqueue(), self.pay.enqueue()
+        self.cancelled.cancel()
+        self.queue.put("dead")
+        self.queue.put("taken")
+        self.dead, self.taken = self.queue.take(), self.queue.take()
+        self.queue.fail(self.dead, "no", retry=False)
+
+    def state(self):
+        jobs, mails = self.bank.stats(), self.queue.stats()
+        schedules = [(each.name, each.paused) for each in self.app.list_schedules()]
+        return jobs.waiting, jobs.paused, mails.waiting, mails.running, mails.dead, schedules
+
+
+@pytest.fixture
+def shop():
+    with kvorum.connect("memory:") as db, (made := Shop(db)).queue:
+        yield made
+
+
+def rolled_back(db, call):
+    def body(tr):
+        call(tr)
+        raise ZeroDivisionError
+
+    with pytest.raises(ZeroDivisionError):
+        db.run(body)
+
+
+CALLS = {
+    "enqueue": lambda shop: shop.pay.enqueue(),
+    "cancel": lambda shop: shop.waiting.cancel(),
+    "retry": lambda shop: shop.cancelled.retry(),
+    "pause": lambda shop: shop.bank.pause(),
+    "set_schedule": lambda shop: shop.app.set_schedule("new", shop.pay, every=60),
+    "pause_schedule": lambda shop: shop.app.pause_schedule("old"),
+    "run_schedule": lambda shop: shop.app.run_schedule("old"),
+    "delete_schedule": lambda shop: shop.app.delete_schedule("old"),
+    "queue.put": lambda shop: shop.queue.put(1),
+    "queue.finish": lambda shop: shop.queue.finish(shop.taken),
+    "queue.fail": lambda shop: shop.queue.fail(shop.taken, "no", retry=False),
+    "queue.retry": lambda shop: shop.queue.retry(shop.dead.id),
+    "queue.discard": lambda shop: shop.queue.discard(shop.dead.id),
+}
+
+
+@pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
+def test_call_takes_effect_only_with_the_commit(shop, call):
+    before = shop.state()
+    rolled_back(shop.db, lambda _: call(shop))
+    assert shop.state() == before
+    shop.db.run(lambda _: call(shop))
+    assert shop.state() != before
+
+
+def test_call_outside_of_the_transaction_stays(shop):
+    """The next call joins again."""
+
+    def body(_):
+        with kvorum.outside_transaction():
+            shop.pay.enqueue()
+        shop.pay.enqueue()
+
+    rolled_back(shop.db, body)
+    assert shop.bank.stats().waiting == 2
+
+
+@pytest.mark.parametrize("in_a_pool", [False, True])
+def test_job_is_undone_with_its_joined_function(shop, in_a_pool):
+    @kvorum.transactional
+    def fails(_tr):
+        shop.pay.enqueue()
+        raise LookupError
+
+    def body(tr):
+        with contextlib.suppress(LookupError), ThreadPoolExecutor(1) as pool:
+            pool.submit(fails, tr).result() if in_a_pool else fails(tr)
+        shop.pay.enqueue()
+
+    shop.db.run(body)
+    assert shop.bank.stats().waiting == 2
+
+
+def test_task_and_handler_enqueue_with_their_transactions(shop):
+    @shop.app.task(attempts=1)
+    def withdraw(tr, *, is_covered):
+        shop.pay.enqueue()
+        tr.set("share", 1 / is_covered)
+
+    def handle(tr, job):
+        shop.pay.enqueue()
+        tr.set("share", 1 / job.value)
+
+    shop.bank.pause()
+    orders = kvorum.Queue(shop.db, "orders", attempts=1)
+    for number in 0, 1:
+        withdraw.enqueue(is_covered=number)
+        orders.put(number)
+    assert [job.state for job in EagerWorker().run(shop.app)] == ["dead", "done"]
+    assert orders.work(handle, idle=0) == 1
+    assert shop.bank.stats().waiting == 3
+
+
+def test_job_that_cancels_itself_writes_nothing(shop):
+    @shop.app.task
+    def give_up(tr):
+        tr.set("written", 1)
+        shop.app.job(kvorum.current_job().id).cancel()
+
+    job = give_up.enqueue()
+    EagerWorker().run(shop.app)
+    assert (job.info().state, shop.db.get("written"), shop.app.queue().stats().running) == ("cancelled", None, 0)
+
+
+def test_call_that_cannot_join_is_refused(shop):
+    before = shop.state()
+    with kvorum.connect("memory:") as other:
+        for db, call, error in [
+            (other, CALLS["enqueue"], ValueError),
+            (other, CALLS["queue.put"], ValueError),
+            (shop.db, lambda shop: shop.pay.aenqueue(), TypeError),
+            (shop.db, lambda shop: shop.bank.purge(), RuntimeError),
+        ]:
+            with pytest.raises(error, match="outside_transaction"):
+                db.run(lambda _, call=call: call(shop))
+    assert shop.state() == before
+
+
+def test_task_that_is_called_directly_is_undone(shop):
+    """With a database, it is a transaction of its own. Anything else is passed on, as by a test."""
+
+    @shop.app.task
+    def transfer(tr):
+        tr.add("ana", -30)
+        raise LookupError
+
+    def body(tr):
+        with pytest.raises(LookupError):
+            transfer(tr)
+        with pytest.raises(LookupError):
+            transfer(tr=tr)
+        tr.add("ana", 100)
+
+    shop.db.run(body)
+    with pytest.raises(LookupError):
+        transfer(shop.db)
+    assert shop.db.get("ana") == 100
+    assert shop.app.task(name="echo")(lambda tr: tr)("a stand-in") == "a stand-in"
+
+
+@simulated
+async def test_async_tasks_that_are_called_directly_take_turns(site):
+    program = Program(site, "a")
+
+    @program.app.task
+    async def count(tr):
+        before = await tr.get("n", 0)
+        await asyncio.sleep(0.1)
+        tr.set("n", before + 1)
+
+    async def body(tr):
+        await asyncio.gather(count(tr), count(tr))
+
+    await program.db.run(body)
+    assert await program.db.get("n") == 2
+
+
+@simulated
+async def test_conflict_repeats_no_job(site):
+    program, runs = Program(site, "a"), []
+    queue = kvorum.AsyncQueue(program.db, "mail")
+
+    async def body(tr):
+        runs.append(await tr.get("balance"))
+        await program.db.set_if_absent("balance", 105)
+        await asyncio.gather(program.nap.aenqueue(1), queue.put(1))
+
+    await program.db.run(body)
+    assert (runs, (await program.queue.astats()).waiting, (await queue.stats()).waiting) == ([None, 105], 1, 1)
+
+
+@pytest.mark.parametrize("raises", [False, True])
+@simulated
+async def test_asyncio_task_that_outlives_the_function(site, raises):
+    """After a return it is on its own. After an error it is refused, as the rest of a `gather` must be."""
+    program, ended, left = Program(site, "a"), asyncio.Event(), []
+
+    async def late():
+        await ended.wait()
+        await program.nap.aenqueue(1)
+
+    async def body(_tr):
+        left.append(asyncio.create_task(late()))
+        if raises:
+            raise LookupError
+
+    with contextlib.suppress(LookupError):
+        await program.db.run(body)
+    ended.set()
+    with pytest.raises(kvorum.TransactionClosedError) if raises else contextlib.nullcontext():
+        await left[0]
+    assert (await program.queue.astats()).waiting == (not raises)
