@@ -104,12 +104,18 @@ class Selection:
                 left = left and left - len(page)
                 yield page
         if not stands:
-            spans = [self.stored] if await self._resumes(read, reverse=reverse) else self.spans()
-            for span in sorted(_common(spans, [(low, high)]), reverse=reverse):
-                async for page in read(*span, limit=left, reverse=reverse):
-                    yield page
-                    if (left := left and left - len(page)) == 0:
-                        return
+            async for page in self._by_value(read, (low, high), left, reverse=reverse):
+                yield page
+
+    async def _by_value(
+        self, read: Callable[..., Any], rest: Span, left: int | None, *, reverse: bool
+    ) -> AsyncIterator[list[Any]]:
+        spans = [self.stored] if await self._resumes(read, reverse=reverse) else self.spans()
+        for span in sorted(_common(spans, [rest]), reverse=reverse):
+            async for page in read(*span, limit=left, reverse=reverse):
+                yield page
+                if (left := left and left - len(page)) == 0:
+                    return
 
     async def _resumes(self, read: Callable[..., Any], *, reverse: bool) -> bool:
         """Whether the read goes on after a stored key. Pages follow the stored order, or they would skip keys."""

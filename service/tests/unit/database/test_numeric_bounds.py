@@ -54,6 +54,7 @@ def test_spans_hold_the_keys_that_python_finds_between_the_bounds(shape):
 @pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
 @pytest.mark.parametrize(("first", "second"), [(INTEGERS, FLOATS), (FLOATS, INTEGERS), (INTEGERS, INTEGERS)])
 def test_every_read_goes_by_value(db, monkeypatch, shape, first, second):
+    """In and outside of a transaction, over several pages, with a limit, and backwards."""
     monkeypatch.setattr(reads, "PAGE_PAIRS", 7)
     chance, keys = random.Random(2), sorted({shape(a, b) for a in first for b in second})
     db.set_many(dict.fromkeys(keys, 1))
@@ -72,12 +73,14 @@ def test_every_read_goes_by_value(db, monkeypatch, shape, first, second):
 
 
 def test_clear_takes_both_types_by_value(db):
+    """Keys that are no numbers stay."""
     db.set_many({("price", price): 1 for price in (5, 10, 15, 20, 9.5, 12.5, 20.5, "none")})
     db.clear("price", begin=("price", 10), end=("price", 19.5))
     assert [price for _, price in db.keys("price")] == ["none", 5, 20, 9.5, 20.5]
 
 
 def test_open_range_leaves_out_the_other_types_lower_keys(db):
+    """All floats are stored after the bound."""
     db.set_many({("price", price): 1 for price in (5, 15, 0.5, 12.5)})
     assert [*db.keys("price", begin=("price", 10))] == [("price", 15), ("price", 12.5)]
     assert db.count("price", begin=("price", 10)) == 2
@@ -85,6 +88,7 @@ def test_open_range_leaves_out_the_other_types_lower_keys(db):
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_pages_reach_every_key_of_both_types_once(db, reverse):
+    """By value, the page after 100 would skip the floats."""
     db.set_many({("k", number): 1 for number in (1, 50, 100, 0.5, 2.5, 70.5, SingleFloat(3.0))})
     seen, bound = [], {}
     while page := [*db.keys("k", limit=1, reverse=reverse, **bound)]:
@@ -94,6 +98,7 @@ def test_pages_reach_every_key_of_both_types_once(db, reverse):
 
 
 def test_page_after_a_key_ends_at_a_bound_of_the_other_type(db):
+    """A bound that only looks like the last key of a page goes by value too."""
     db.set_many({("event", second): 1 for second in range(5)})
     assert [*db.keys("event", begin=("event", 1, None), end=("event", 3.5))] == [("event", 2), ("event", 3)]
     assert [*db.keys("event", begin=("event", 3.0, None))] == [("event", 4)]
@@ -101,6 +106,7 @@ def test_page_after_a_key_ends_at_a_bound_of_the_other_type(db):
 
 @pytest.mark.parametrize(("end", "why"), [(("k", math.nan), "nan"), (("k", *range(9)), "8 numbers")])
 def test_clear_refuses_a_bound_that_it_cannot_judge(db, end, why):
+    """It deletes nothing."""
     db.set(("k", -1), 1)
     with pytest.raises(ValueError, match=why):
         db.clear("k", end=end)
@@ -113,6 +119,7 @@ async def listed(items):
 
 @simulated
 async def test_read_that_finds_its_own_type_takes_one_request(site):
+    """Whichever bounds it has."""
     db, counter = await connect(site, "A")
     await db.set_many({("k", number): 1 for number in range(30)})
     both = {"begin": ("k", 10), "end": ("k", 20)}
@@ -147,6 +154,7 @@ async def test_several_spans_are_read_from_one_snapshot(site, read):
 
 @simulated
 async def test_transaction_conflicts_with_a_new_key_of_the_other_type(site):
+    """Its read has found nothing."""
     (db, _), (other, _), seen = await connect(site, "A"), await connect(site, "B"), []
 
     async def body(tr):

@@ -68,6 +68,7 @@ CALLS = {
 
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 def test_call_takes_effect_only_with_the_commit(shop, call):
+    """None of them is given the transaction."""
     before = shop.state()
     rolled_back(shop.db, lambda _: call(shop))
     assert shop.state() == before
@@ -89,6 +90,8 @@ def test_call_outside_of_the_transaction_stays(shop):
 
 @pytest.mark.parametrize("in_a_pool", [False, True])
 def test_job_is_undone_with_its_joined_function(shop, in_a_pool):
+    """The caller's own job stays."""
+
     @kvorum.transactional
     def fails(_tr):
         shop.pay.enqueue()
@@ -104,6 +107,8 @@ def test_job_is_undone_with_its_joined_function(shop, in_a_pool):
 
 
 def test_task_and_handler_enqueue_with_their_transactions(shop):
+    """Only the attempts that succeed leave a job."""
+
     @shop.app.task(attempts=1)
     def withdraw(tr, *, is_covered):
         shop.pay.enqueue()
@@ -124,6 +129,8 @@ def test_task_and_handler_enqueue_with_their_transactions(shop):
 
 
 def test_job_that_cancels_itself_writes_nothing(shop):
+    """It ends once, as cancelled."""
+
     @shop.app.task
     def give_up(tr):
         tr.set("written", 1)
@@ -135,6 +142,7 @@ def test_job_that_cancels_itself_writes_nothing(shop):
 
 
 def test_call_that_cannot_join_is_refused(shop):
+    """The error names the way out."""
     before = shop.state()
     with kvorum.connect("memory:") as other:
         for db, call, error in [
@@ -172,6 +180,7 @@ def test_task_that_is_called_directly_is_undone(shop):
 
 @simulated
 async def test_async_tasks_that_are_called_directly_take_turns(site):
+    """So neither loses the other's write."""
     program = Program(site, "a")
 
     @program.app.task
@@ -189,6 +198,7 @@ async def test_async_tasks_that_are_called_directly_take_turns(site):
 
 @simulated
 async def test_conflict_repeats_no_job(site):
+    """The function runs twice."""
     program, runs = Program(site, "a"), []
     queue = kvorum.AsyncQueue(program.db, "mail")
 
