@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 
 
-async def cancel_for_good(task, pause_s=1e-6):
-    """Cancel it again at every await, until it has ended. Virtual time needs a pause to go on."""
+async def cancel_for_good(task, pause_s=0.001):
+    """Cancel it again in every turn of the loop, until it has ended. Virtual time needs a pause to go on."""
+    turns = 0
     while task.cancel():
-        await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, 0.001)
+        turns += 1
+        await asyncio.sleep(0 if turns < 20 else pause_s)

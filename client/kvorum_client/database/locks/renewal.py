@@ -342,6 +342,9 @@ class Renewal(KeptLease):
             why = "" if self._refusal else ": the cluster could not be reached, or has ended it"
             msg = f"the lease was not renewed within {self._ttl:g} s{why}"
             raise _lost(msg + self._stall + self._refusal) from problem
+        await self._revoke_now(problem)
+
+    async def _revoke_now(self, problem: BaseException | None) -> None:
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
         except asyncio.CancelledError:

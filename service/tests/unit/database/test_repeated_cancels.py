@@ -29,11 +29,14 @@ async def stay(db, block):
 @pytest.mark.parametrize("kind", BLOCKS)
 @simulated
 async def test_holder_and_waiter_leave_before_their_databases_close(site, kind):
-    """The next one need not wait for their leases to expire."""
-    tasks = []
-    for db in map(site.connect, ("holder", "waiter")):
+    """Also if that needs new connections. The next one need not wait for their leases to expire."""
+    tasks, dbs = [], [site.connect("holder"), site.connect("waiter")]
+    for db in dbs:
         tasks.append(asyncio.create_task(stay(db, BLOCKS[kind](db))))
         await asyncio.sleep(1)
+    for db in dbs:
+        for pool in db.client.caller.nodes.pools.values():
+            pool.hang_up()
     for task in reversed(tasks):
         await cancel_for_good(task)
 
@@ -52,12 +55,13 @@ async def test_outage_delays_a_cancel_only_briefly(site):
 
     task = asyncio.create_task(hold())
     await asyncio.sleep(1)
-    site.cut("holder")
+    site.stop()
+    await asyncio.sleep(1)
     began = site.world.now()
     await cancel_for_good(task)
     assert site.world.now() - began < GRACE_S + 0.1
 
-    site.cut("holder", "heal")
+    await site.start()
     assert await site.connect("next").lock("job").acquire(timeout=60)
 
 
