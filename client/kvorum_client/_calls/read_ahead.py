@@ -81,16 +81,20 @@ class Backlog:
         """Each event with the `position` before it. The oldest event stands last."""
         self.version = version
         """The version up to which all events have arrived."""
+        self._partly: tuple[int | None, int] = None, 0
+        """The position after the latest batch that has ended within a commit."""
 
     def add(self, events: list[Any], version: int | None) -> None:
-        """Take in whole commits, which are complete up to a version."""
-        before, beyond = self.version, 0
+        """Take in commits, which are complete up to a version. A part of the next one may follow."""
+        before, beyond = self._partly if self._partly[0] == self.version else (self.version, 0)
         batch: list[tuple[int | None, int, Any]] = []
         for event in events:
             if batch and batch[-1][2].version != event.version:
                 before, beyond = batch[-1][2].version, 0
             batch.append((before, beyond, event))
             beyond += 1
+        if version is not None and events and events[-1].version > version:
+            self._partly = version, beyond
         self.entries[:0] = reversed(batch)
         self.version = version
 
@@ -99,7 +103,7 @@ class Backlog:
         """The version up to which all events were handed out, and how many of the next commit were."""
         version = self.version  # read first, because `add` sets it last
         oldest = self.entries[-1:]
-        return oldest[0][:2] if oldest else (version, 0)
+        return oldest[0][:2] if oldest else self._partly if self._partly[0] == version else (version, 0)
 
 
 class ReadAhead:

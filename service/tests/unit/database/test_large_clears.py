@@ -85,6 +85,20 @@ async def test_watch_holds_few_parts_and_its_version_stays_before_the_clear(site
 
 
 @simulated
+async def test_watch_counts_the_changes_beyond_its_version_across_parts(site):
+    """A program that resumes at the version skips so many."""
+    db = site.connect("program")
+    await fill(db, 4 * PART)
+    async with db.watch("k") as changes:
+        await db.clear("k")
+        counts = []
+        for _ in range(4 * PART):
+            await anext(changes)
+            counts.append(changes.beyond)
+    assert counts == [*range(1, 4 * PART), 0]
+
+
+@simulated
 async def test_expired_keys_that_a_clear_takes_from_a_backlog_are_deleted(site, monkeypatch):
     """No read shows them any more, and their own deletes never come."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
