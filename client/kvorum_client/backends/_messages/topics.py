@@ -248,6 +248,8 @@ class Topics:
             self._unheard[echo := secrets.token_bytes(8)] = batch
             await batch.cast(("echo", self.id), echo)
         if batch.spent:
+            if spent is None:  # an increment alone would wait for the deletion of last minute's counter
+                tr.delete(counter)
             tr.increment(counter, batch.spent, ttl_s=60)
         return done
 

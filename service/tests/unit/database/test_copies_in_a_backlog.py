@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from kvorum.statemachine.expiry import expiry
+from kvorum_client.backends._messages.topics import Topics
 from tests.unit.database.simulation import connect, simulated
 
 pytestmark = pytest.mark.slow
@@ -86,6 +87,16 @@ async def test_other_calls_of_a_client_go_on_while_one_waits(site):
 
     assert await waiting == 1
     assert max(waits_s) < 0.1
+
+
+@simulated
+async def test_websocket_messages_do_not_wait_for_their_expired_counter(site):
+    """It counts the bytes of a minute."""
+    db = site.connect("A")
+    await expire_behind_a_backlog(site, db, {"spent": 7})
+    assert await Topics(db, 60, 1000).post(lambda batch: batch.cast(("all",), b"news"), 4)
+    assert is_lagging(site)
+    assert 4 < await db.get("spent") < 1000
 
 
 @simulated
