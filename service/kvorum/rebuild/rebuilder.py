@@ -233,8 +233,9 @@ class Rebuilder:
         await self._until(lambda: standing.leader is not None)  # a damaged leader may have handed over meanwhile
         candidates = standing.members.voters if standing.is_leader else (standing.leader,)
         flaws = {peer: self._flaw_of(answer) for peer, answer in answers.items() if peer in candidates}
-        if sound := [each for each in reports if each.node_id in flaws and flaws[each.node_id] is None]:
-            return max(sound, key=attrgetter("applied_index")).node_id
+        for report in sorted(reports, key=attrgetter("applied_index"), reverse=True):
+            if flaws.get(report.node_id, "it is no candidate") is None:
+                return report.node_id
         raise ReplacementError(next(iter(flaws.values()), rules.NO_HEALTHY_LEADER))
 
     def _flaw_of(self, source: Report | Refusal) -> str | None:

@@ -89,6 +89,13 @@ class Batch:
         self.spent += len(value) + KEY_BYTES
         return True
 
+    def count_in(self, counter: bytes, *, is_new: bool) -> None:
+        """Add its bytes to those of the minute."""
+        if self.spent:
+            if is_new:  # an increment alone would wait for the deletion of the counter that has expired
+                self.tr.delete(counter)
+            self.tr.increment(counter, self.spent, ttl_s=60)
+
     def fail(self, problem: Exception) -> None:
         """Raise to the senders that wait. No later try has their messages, so they may send them again."""
         self.writes = [write for write in self.writes if write.outlasts_outage]
@@ -247,10 +254,7 @@ class Topics:
         if any(map(self._hears, batch.topics)):
             self._unheard[echo := secrets.token_bytes(8)] = batch
             await batch.cast(("echo", self.id), echo)
-        if batch.spent:
-            if spent is None:  # an increment alone would wait for the deletion of last minute's counter
-                tr.delete(counter)
-            tr.increment(counter, batch.spent, ttl_s=60)
+        batch.count_in(counter, is_new=spent is None)
         return done
 
     def _hears(self, topic: Topic) -> bool:
