@@ -526,8 +526,6 @@ class Engine:
             self._linger(held, outcome.leftovers)
         if outcome.kind in {"failed", "returned"} and held.stopped is not None:
             outcome = held.stopped if outcome.error else held.stopped._replace(error="")  # it had not begun
-        if outcome.kind == "returned" and outcome.error and held.claim.is_once:
-            outcome = Outcome("failed", error=f"the job was interrupted, and has only one attempt: {outcome.error}")
         try:
             self._finish(held, outcome)
         finally:
@@ -548,6 +546,8 @@ class Engine:
             leftovers.kill()
 
     def _finish(self, held: Held, outcome: Outcome) -> None:
+        if outcome.kind == "returned" and outcome.error and held.claim.is_once:
+            outcome = Outcome("failed", error=f"the job was interrupted, and has only one attempt: {outcome.error}")
         held.outcome = outcome
         self._ended.append(held)
         self._has_ends.set()

@@ -41,7 +41,7 @@ def shared() -> list[Channel]:
 
 def _shared() -> list[Channel]:
     found = descriptors.open_now()
-    own = descriptors.own_pipes | {found[each].st_ino for each in {0, 1, 2, *_own_sockets()} & found.keys()}
+    own = _own_inodes(found)
     files = {each.fileno(): each.name for each in instances(io.FileIO) if not each.closed}
     channels = []
     for number, status in found.items():
@@ -57,15 +57,16 @@ def _shared() -> list[Channel]:
     return channels
 
 
-def _own_sockets() -> list[int]:
-    """A fork makes its own instead."""
+def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
+    """Those of the standard streams, and of what kvorum makes anew in a fork."""
     sockets = [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
     for each in instances(LoopThread, Connection):
         if isinstance(each, LoopThread):
             sockets += [vars(each.loop)["_ssock"], vars(each.loop)["_csock"]]
         elif (transport := vars(each).get("_transport")) is not None:
             sockets.append(transport.get_extra_info("socket"))
-    return [each.fileno() for each in sockets if hasattr(each, "fileno")]
+    numbers = {0, 1, 2, *(each.fileno() for each in sockets if hasattr(each, "fileno"))}
+    return descriptors.own_pipes | {found[each].st_ino for each in numbers & found.keys()}
 
 
 def _name_of_socket(number: int) -> str:
