@@ -32,7 +32,7 @@ from kvorum.app.node import Node
 from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
-from kvorum.core.limits import KEY_BYTES_MAX
+from kvorum.core.limits import KEY_BYTES_MAX, RESPONSE_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork, not_for_children
 from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
@@ -42,7 +42,7 @@ from kvorum.storage.pin import explained
 from kvorum_idl.descriptors import making_own_pipes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from structlog.typing import EventDict
 
@@ -117,6 +117,19 @@ def _is_of_the_store(error: Exception) -> bool:
     """False for what a signal handler has raised. The type does not tell: the engine raises a bare Exception too."""
     *_, (frame, _) = traceback.walk_tb(error.__traceback__)
     return str(frame.f_globals.get("__name__")).startswith("kvorum.")
+
+
+def _first_values(node: Node, keys: Sequence[bytes]) -> list[bytes | None]:
+    """The newest values of as many keys as fit into a reply, and of at least one."""
+    get, room = node.executor.get, RESPONSE_BYTES_MAX
+    values: list[bytes | None] = []
+    for key in keys:
+        if value := get(b"", key):
+            room -= len(value)
+            if room < 0 and values:
+                break
+        values.append(value)
+    return values
 
 
 def _last_written_ms(node: Node) -> int:
@@ -321,30 +334,32 @@ class EmbeddedNode:
         node = self._node
         assert node is not None, "it was opened"
         self._travel.follow()
-        store = node.executor
-        is_valid = 0 < len(key) <= KEY_BYTES_MAX and not store.access.closed
-        if is_valid and self._serves() and node.consensus.timekeeper.is_still_current():
+        if 0 < len(key) <= KEY_BYTES_MAX and self._may_read(node):
             try:
-                return store.get(b"", key)
+                return node.executor.get(b"", key)
             except Exception as error:
                 # The engine is closed by now, or has failed; or a large value was swept between its two rows.
                 if not _is_of_the_store(error):
                     raise
         raise LookupError
 
-    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
+    def read_at(self, keys: Sequence[bytes], version: int | None) -> tuple[list[bytes | None], int]:
         """
-        Do `read` for a transaction: give the value, and the version that it is of.
+        Do `read` for some keys at one moment: give their values, and the version that they are of.
+
+        Like the node, it gives only the first values if they fill a reply.
 
         Raises:
             LookupError: As for `read`; or the newest version is not the one asked for, or has changed meanwhile.
         """
         node = self._node
         assert node is not None, "it was opened"
+        self._travel.follow()
         applied = node.executor.applied_index
-        if version is None or version == applied:
-            value = self.read(key)
+        is_valid = version in {None, applied} and all(keys) and max(map(len, keys)) <= KEY_BYTES_MAX
+        if is_valid and self._may_read(node):
             try:
+                values = _first_values(node, keys)
                 # Safety: the engine has a group of writes before the executor counts it, so ask the engine.
                 state = node.engine.get(STATE_KEY)
             except Exception as error:
@@ -352,8 +367,11 @@ class EmbeddedNode:
                     raise
             else:
                 if state is not None and unpack_state(state).applied_index == applied:
-                    return value, applied
+                    return values, applied
         raise LookupError
+
+    def _may_read(self, node: Node) -> bool:
+        return not node.executor.access.closed and self._serves() and node.consensus.timekeeper.is_still_current()
 
     def _serves(self) -> bool:
         return bool(self._users) and self._failure is None and not self._halted

@@ -35,7 +35,7 @@ from kvorum.storage.pin import leads_to
 from kvorum_idl.clock import monotonic, sleep
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Sequence
 
     from kvorum.embedded.owner_process import OwnerProcess
 
@@ -271,11 +271,11 @@ class SharedNode:
             raise LookupError
         return self._node.read(key)
 
-    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
+    def read_at(self, keys: Sequence[bytes], version: int | None) -> tuple[list[bytes | None], int]:
         """See `EmbeddedNode.read_at`; that works only in the owner's process."""
         if self._node is None or self._process != os.getpid():
             raise LookupError
-        return self._node.read_at(key, version)
+        return self._node.read_at(keys, version)
 
     def _dial(self) -> socket.socket | None:
         connection = dial(self._path)

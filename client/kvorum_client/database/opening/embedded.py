@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, 
 from kvorum_client._base import beside_gevent
 from kvorum_client._base.cleaning_up import finish
 from kvorum_client._base.inline import here
+from kvorum_client._calls.batches import PAGE_KEYS
 from kvorum_client._calls.calls import NOTHING_NEW
 from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._connections.tokens import Token
@@ -22,7 +23,7 @@ from kvorum_idl.clock import may_be_patched
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable, Coroutine, Sequence
     from types import ModuleType
 
     from kvorum_client._base.arguments import Data
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
 
 ENDPOINT = "embedded:1"
 """What the client calls the node; nothing listens there."""
+
+KEYS_ON_LOOP_MAX = 128
+"""A task reads so many keys from the store by itself. More would hold up its event loop."""
 
 
 def is_thread_of_node() -> bool:
@@ -64,8 +68,8 @@ class EmbeddedNode(Protocol):
         """Newest value of a key, in the calling thread; raises LookupError if the node has to be asked."""
         ...
 
-    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
-        """The same with its version, if the newest is this one; None is any."""
+    def read_at(self, keys: Sequence[bytes], version: int | None) -> tuple[list[bytes | None], int]:
+        """The same for some keys, or the first of them, with their version if that is this one; None is any."""
         ...
 
     async def close(self) -> None:
@@ -154,8 +158,22 @@ class _Found(NamedTuple):
     read_version: int
 
 
+class _Results(NamedTuple):
+    """The same for several keys."""
+
+    results: list[_Found]
+    read_version: int
+
+
+def _are_few_values(fields: dict[str, Any]) -> bool:
+    """Whether a getMany asks for plain values, and the caller may read that many."""
+    is_plain = not (fields.get("keys_only") or fields.get("with_ttl") or fields.get("with_sizes"))
+    is_few = 0 < len(fields["keys"]) <= (KEYS_ON_LOOP_MAX if here.host is None else PAGE_KEYS)
+    return is_plain and is_few and fields.get("consistency") in {None, "read_index"}
+
+
 class _StoreCaller(DirectCaller):
-    """Has the store answer a transaction's read of one key, if the store is in this process and at that version."""
+    """Has the store answer a read of single keys, if the store is in this process and at that version."""
 
     def __init__(self, node: EmbeddedNode, *arguments: Any, **options: Any) -> None:
         super().__init__(*arguments, **options)
@@ -166,8 +184,11 @@ class _StoreCaller(DirectCaller):
         """See `Caller.call`."""
         if name != "renewLease":  # a timer of the client, which must not use up a test's ticks
             self._node.follow_clock()
-        names_version = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
-        if names_version and not fields.get("column_family") and self._observer is None:
+        if name == "getMany":
+            is_for_store = _are_few_values(fields)
+        else:
+            is_for_store = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
+        if is_for_store and not fields.get("column_family") and self._observer is None:
             return self._read(name, fields, options)
         if self._methods[name][1] is CallKind.WRITE and may_be_patched():
             return self._write_under_patch(name, fields, options)
@@ -184,15 +205,17 @@ class _StoreCaller(DirectCaller):
             await asyncio.sleep(0)  # as in `EmbeddedClient.get`
         self.check_process()
         if self.takes_calls:
+            keys = fields["keys"] if name == "getMany" else (fields["key"],)
             try:
-                value, version = self._node.read_at(fields["key"], fields.get("read_version"))
+                values, version = self._node.read_at(keys, fields.get("read_version"))
             except LookupError as error:
                 if type(error) is not LookupError:  # that of a signal handler
                     raise
             else:
                 if name not in NOTHING_NEW:
                     self.news += 1
-                return _Found(value is not None, value, version)
+                found = [_Found(value is not None, value, version) for value in values]
+                return _Results(found, version) if name == "getMany" else found[0]
         return await super().call(name, fields, **options)
 
 

@@ -34,7 +34,7 @@ class Route:
     A database for one path.
 
     An observer hands every blocking call to the loop. Without one, the patience of a line decides who gets the reply,
-    and the store answers a `get` unless it is made to decline. No clock takes a line back or doubts the leader.
+    and the store answers a read unless it is made to decline. No clock takes a line back or doubts the leader.
     """
 
     def __init__(self, path):
@@ -51,6 +51,12 @@ class Route:
         self._note(caller, "_go_on", lambda: self._left_thread(FINISHED))
         self._note(caller, "_call_and_lend", lambda: self._left_thread(HANDED))
         client._node.read = lambda key: self._read(read, key)
+        if path != STORE:
+            client._node.read_at = self._decline
+
+    @staticmethod
+    def _decline(*_):
+        raise LookupError
 
     @staticmethod
     def _note(caller, name, note):
