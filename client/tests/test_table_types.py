@@ -38,6 +38,10 @@ def test_blocking_table_has_the_type_of_its_records() -> None:
         orders.prepare(db)
         orders.put(db, order)
         assert assert_type(orders.get(db, 1), Order | None) == order
+        assert assert_type(orders.get_many(db, [1]), list[Order | None]) == [order]
+        assert assert_type(orders.check(db), list[kvorum.Problem]) == []
+        with orders.commits(db) as feed:
+            assert assert_type(feed.next().changes[0].value, Order | None) == order
         assert assert_type(orders.update(db, 1, replace), Order | None) == order
         assert db.run(lambda tr: assert_type(orders.get(tr.snapshot, 1), Order | None)) == order
         assert assert_type(by_number.get(db, "A"), Order | None) == order
@@ -45,6 +49,10 @@ def test_blocking_table_has_the_type_of_its_records() -> None:
         assert assert_type(by_number.page(db), kvorum.Page[Order]).items == [order]
         with pytest.raises(TypeError):
             orders.put(db, User(1))  # type: ignore[arg-type]
+        with pytest.raises(TypeError):
+            orders.insert(db, User(2))  # type: ignore[arg-type]
+        with pytest.raises(TypeError):
+            orders.put_many(db, [User(1)])  # type: ignore[list-item]
 
 
 async def test_async_table_has_the_type_of_its_records() -> None:
@@ -55,6 +63,9 @@ async def test_async_table_has_the_type_of_its_records() -> None:
         await orders.prepare(db)
         await orders.put(db, order)
         assert assert_type(await orders.get(db, 1), Order | None) == order
+        assert assert_type(await orders.get_many(db, [1]), list[Order | None]) == [order]
+        async with orders.commits(db) as feed:
+            assert assert_type((await feed.next()).changes[0].value, Order | None) == order
         assert assert_type(await orders.update(db, 1, replace), Order | None) == order
         assert assert_type(await by_number.get(db, "A"), Order | None) == order
         assert assert_type((await orders.page(db)).items, list[Order]) == [order]

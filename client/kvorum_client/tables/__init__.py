@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from kvorum_client.tables._audit import Problem
 from kvorum_client.tables._errors import DuplicateError, NotPreparedError, UnreadableRecordError
 from kvorum_client.tables._pages import Page
 from kvorum_client.tables.aio import AsyncIndex, AsyncTable
@@ -14,6 +15,7 @@ __all__ = [
     "Index",
     "NotPreparedError",
     "Page",
+    "Problem",
     "Table",
     "UnreadableRecordError",
 ]

@@ -11,7 +11,7 @@ from kvorum_client.tables._errors import InventionError
 from kvorum_client.tables._json import to_text
 from kvorum_client.tables._members import members, model_gaps
 from kvorum_client.tables._order import sort_key
-from kvorum_client.tables._rows import ABSENT, NOTHING, Row, fields_json, sort_of
+from kvorum_client.tables._rows import ABSENT, ITEMS, NOTHING, Row, fields_json, names_of, sort_of
 from kvorum_client.tables._values import first_change, value_at
 
 if TYPE_CHECKING:
@@ -34,7 +34,7 @@ class Checks[R]:
             SchemaValidator(core_schema.typed_dict_schema(dict.fromkeys(columns, column))) if columns else None
         )
         """Gives the columns that need a check, and spends little time on the others."""
-        names = {name for path in self._paths for name in path.split(".")}
+        names = {name for path in self._paths for name in names_of(path)}
         self._tries_text = outline.watches_models and names.isdisjoint(outline.computed())
         # An index has None for a field that a record lacks, so no other default of that field is harmless.
         harmless = {name: each for name, each in outline.defaults().items() if each is None or name not in names}
@@ -103,7 +103,7 @@ class Checks[R]:
         for path in paths:
             value = value_at(record, path)
             try:
-                is_right = row.sorts_as(path, value) or sort_key(value) == row.sort_key(path)
+                is_right = row.sorts_as(path, value) or self._has_sort_keys(row, path, value)
             except TypeError as error:  # such as a URL, which sorts as its text
                 pass_on(error)
                 is_right = Row(self.shape.dump(record), {}).at(path) == row.at(path)
@@ -113,6 +113,11 @@ class Checks[R]:
             if not is_right:
                 return path
         return None
+
+    def _has_sort_keys(self, row: Row, path: str, value: Any) -> bool:
+        if path.endswith(ITEMS):
+            return {*map(sort_key, value or ())} == row.item_keys(path, self.shape.paths.type_of(path) or "")
+        return sort_key(value) == row.sort_key(path)
 
     def misread_row(self, row: Row, paths: Iterable[str]) -> str | None:
         """Like `misread`, for the record that pydantic makes of a row."""

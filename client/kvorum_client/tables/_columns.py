@@ -8,7 +8,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import is_same_json, to_text
 from kvorum_client.tables._members import has_default, members, unknown_member
 from kvorum_client.tables._paths import type_name
-from kvorum_client.tables._rows import ABSENT, NOTHING, Row, is_intact
+from kvorum_client.tables._rows import ABSENT, ITEMS, NOTHING, Row, is_intact
 from kvorum_client.tables._values import first_change
 
 if TYPE_CHECKING:
@@ -133,7 +133,8 @@ class Columns[R]:
     def _indexable(self, whole: Row, old: Row) -> Row:
         """The row with the sort keys of its values, and with the defaults of the indexes."""
         shape = self._shape
-        whole = Row(whole.fields, self._sort_keys(whole, old))
+        if old.sort or whole is not self._row:
+            whole = Row(whole.fields, self._sort_keys(whole, old))
         completed = self._definition.completed(whole)
         if completed is not whole:
             before, after = (shape.read(to_text(each.fields), "ignore") for each in (whole, completed))
@@ -157,8 +158,8 @@ class Columns[R]:
     def _sorts_as_read(self, path: str, new: Row, old: Row) -> bool:
         """For an indexed field that this class writes. As an extra, it can't write a date or the like."""
         if self._shape.paths.type_of(path):
-            return not self._checks.misread(self._record, new, [path])
-        if (value := self._row.at(path)) is ABSENT or value is None or _agree(old, new, path):
+            return path in self._row.sort or not self._checks.misread(self._record, new, [path])
+        if (value := self._row.at(path)) is ABSENT or value is None or path.endswith(ITEMS) or _agree(old, new, path):
             return True
         return not {type_name(type(value)), "other"}.isdisjoint(self._definition.types[path].split(" | "))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import functools
 import json
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -11,7 +12,7 @@ from pydantic import TypeAdapter
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import sort_key
-from kvorum_client.tables._values import fields_of, is_model
+from kvorum_client.tables._values import fields_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -62,9 +63,15 @@ def _without_tag(found: dict[str, Any]) -> Any:
     return base64.b64decode(found[_BYTES]) if found.keys() == {_BYTES} else found
 
 
+@functools.lru_cache(maxsize=1024)
 def _unwritten(cls: Any) -> dict[str, None]:
-    """How an index sees the fields of a class if pydantic leaves them out, as it does computed ones."""
+    """How an index sees the fields of a model if pydantic leaves them out, as it does computed ones."""
     return {name: None for name, field in fields_of(cls).items() if not field.exclude}
+
+
+def _is_plain(value: Any, written: Any) -> bool:
+    """Whether there are no sort keys in a value: its JSON is a list, or that very value."""
+    return type(written) is list or (type(value) is type(written) and value == written)
 
 
 def _differs(value: Any, written: Any) -> bool:
@@ -76,9 +83,10 @@ def _differs(value: Any, written: Any) -> bool:
 
 def sort_keys(value: Any, written: Any, path: str) -> Iterator[tuple[str, str]]:
     """The items of `Row.sort` for a value, which JSON shows as ``written``."""
-    if isinstance(written, dict) and is_model(type(value)):
-        for name, inner in (_unwritten(type(value)) | written).items():
-            if (held := getattr(value, name, inner)) is not inner:
+    cls: Any = type(value)
+    if isinstance(written, dict) and (unwritten := _unwritten(cls)):
+        for name, inner in (unwritten | written).items():
+            if not _is_plain(held := getattr(value, name, inner), inner):
                 yield from sort_keys(held, inner, f"{path}.{name}" if path else name)
     elif isinstance(value, bytes) or _differs(value, written):
         with suppress(TypeError):  # such as a URL, which sorts as its text

@@ -9,9 +9,12 @@ from typing import TYPE_CHECKING, Any
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import shown
 from kvorum_client.tables._order import kind_of, sort_key
+from kvorum_client.tables._rows import ITEMS, names_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
+
+    from pydantic_core import SchemaValidator
 
     from kvorum_client.tables._shape import Shape
 
@@ -24,7 +27,7 @@ class Lookup:
         self.kinds = shape.paths.kinds(path)
         """The kinds of value that the field may have. None among them stands for any."""
         owners = shape.paths.owners(path) if shape.may_change(path) else []
-        self._validators = [*filter(None, (shape.outline.validator(cls, path.rpartition(".")[2]) for cls in owners))]
+        self._validators = [*filter(None, (shape.outline.validator(cls, names_of(path)[-1]) for cls in owners))]
 
     def bound(self, value: object) -> object:
         """The value in the field's type of number. Another kind, such as "17" for 17, would silently find nothing."""
@@ -52,9 +55,15 @@ class Lookup:
         """What each member of a union makes of the value, with its sort key. A member that refuses it gives none."""
         for validator in self._validators:
             try:
-                held = validator.validate_python(value, strict=False)
+                held = self._validated(validator, value)
                 if kind_of(type(held)) is None and not isinstance(held, Enum):
                     held = shown(held)  # such as a URL, which sorts as its text
                 yield sort_key(held), held
             except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
                 pass_on(error)
+
+    def _validated(self, validator: SchemaValidator, value: object) -> Any:
+        if not self._path.endswith(ITEMS):
+            return validator.validate_python(value, strict=False)
+        (item,) = validator.validate_python([value], strict=False)
+        return item

@@ -6,10 +6,14 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from types import NoneType
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tuples import Element, pack
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 MISSING: Final = pack((None,))
 """The sort key of None, which comes before all others."""
@@ -22,6 +26,13 @@ KINDS: Final[tuple[Any, ...]] = (bool, (int, float, Decimal), str, bytes, UUID, 
 """The types that have an order. Only values of one kind compare. A subclass stands before its base."""
 KIND_NAMES: Final = ("bool", "number", "str", "bytes", "UUID", "datetime", "date", "timedelta")
 """How a table's stored definition names them."""
+FROM_TEXT: Final[dict[str, Callable[[str], object]]] = {
+    "Decimal": Decimal,
+    "UUID": UUID,
+    "datetime": datetime.fromisoformat,
+    "date": date.fromisoformat,
+}
+"""By the name of a type that JSON has as text, what reads that text."""
 
 _NUMBER, _DATE, _MOMENT, _DURATION = (pack(((kind,),))[:-1] for kind in range(4))
 """How the nested tuple of each kind begins. `pack` is quicker for the flat rest."""
@@ -36,6 +47,16 @@ _FROM_NINE: Final = str.maketrans("0123456789", "9876543210")
 def kind_of(cls: type) -> int | None:
     """The position of a type in `KINDS`, or None."""
     return next((number for number, kind in enumerate(KINDS) if issubclass(cls, kind)), None)
+
+
+def from_text(text: str, type_name: str) -> object:
+    """The value that JSON has as this text. Raises ValueError if the text is none of that type."""
+    try:
+        return FROM_TEXT.get(type_name, str)(text)
+    except (ValueError, ArithmeticError) as error:
+        pass_on(error)
+    msg = f"an item is no {type_name}"
+    raise ValueError(msg)
 
 
 def sort_key(value: object) -> bytes:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import date, datetime
 from decimal import Decimal
 from enum import EnumType
@@ -23,12 +24,12 @@ from typing import (
 import pydantic
 
 from kvorum_client.tables._json import shown, sort_keys
-from kvorum_client.tables._order import KIND_NAMES, kind_of
-from kvorum_client.tables._rows import ABSENT
+from kvorum_client.tables._order import FROM_TEXT, KIND_NAMES, kind_of
+from kvorum_client.tables._rows import ABSENT, ITEMS, names_of
 from kvorum_client.tables._values import default_of, fields_of, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
     from pydantic.fields import FieldInfo
 
@@ -39,6 +40,7 @@ _STANDS_FOR: Final[dict[Any, type]] = {
     pydantic.EmailStr: str,
 }
 """The annotations of pydantic that are classes, but not those of their values."""
+_LISTS: Final = (list, set, frozenset, tuple, Sequence)
 
 
 class _Step(NamedTuple):
@@ -48,10 +50,12 @@ class _Step(NamedTuple):
     fields: dict[Any, FieldInfo]
     """By class, the fields of that name. There are several behind a union."""
     is_in_union: bool
+    of_items: bool = False
 
     def classes(self) -> list[Any]:
-        """The classes of its values."""
-        return [cls for field in self.fields.values() for cls in _members(field.annotation)]
+        """The classes of its values, or of their items. There are no items if a value may be no list."""
+        classes = [cls for field in self.fields.values() for cls in _members(field.annotation)]
+        return _items(classes) if self.of_items else classes
 
 
 class Paths:
@@ -67,8 +71,12 @@ class Paths:
             msg = f"{self._cls.__name__} stores no field {path!r}"
             raise ValueError(msg)
         classes = step.classes()
-        if all(is_model(cls) or (get_origin(cls) or cls) in (list, set, frozenset, tuple, dict) for cls in classes):
-            msg = f"the field {path!r} holds no single value, so it has no order"
+        if all(is_model(cls) or (get_origin(cls) or cls) in (*_LISTS, dict) for cls in classes):
+            holds = "no list of single values" if step.of_items else f"no single value; {path + ITEMS!r} names items"
+            msg = f"the field {step.path!r} holds {holds}"
+            raise TypeError(msg)
+        if step.of_items and not _is_told_by_json({*map(type_name, classes)}):
+            msg = f"the items of {step.path!r} must be numbers, texts and booleans, or all of one of {[*FROM_TEXT]}"
             raise TypeError(msg)
         return {*map(_kind, classes)}
 
@@ -95,15 +103,16 @@ class Paths:
             (field,) = step.fields.values()
             if is_model(field.default_factory):
                 yield step.path, {}, {}
-            elif (default := default_of(field)) is not ABSENT and default is not None:
+            elif (default := default_of(field)) is not ABSENT and shown(default) not in (None, []):
                 yield step.path, shown(default), dict(sort_keys(default, shown(default), step.path))
 
     def _last(self, path: str) -> _Step | None:
-        return next((step for step in self._along(path) if step.path == path), None)
+        steps = [*self._along(path)]
+        return steps[-1]._replace(of_items=path.endswith(ITEMS)) if len(steps) == len(names_of(path)) else None
 
     def _along(self, path: str) -> Iterator[_Step]:
         """The steps of a path, as far as the classes declare them."""
-        classes, names = [self._cls], path.split(".")
+        classes, names = [self._cls], names_of(path)
         for depth, name in enumerate(names, 1):
             fields = {cls: fields_of(cls).get(name) for cls in filter(is_model, classes)}
             stored = {cls: field for cls, field in fields.items() if field and not field.exclude}
@@ -111,6 +120,17 @@ class Paths:
                 return
             yield (step := _Step(".".join(names[:depth]), stored, len(classes) > 1))
             classes = step.classes()
+
+
+def _items(classes: list[Any]) -> list[Any]:
+    if not all((get_origin(cls) or cls) in _LISTS for cls in classes):
+        return []
+    return [item for cls in classes for each in get_args(cls) or [Any] if each is not ... for item in _members(each)]
+
+
+def _is_told_by_json(types: set[str]) -> bool:
+    """Whether each writer knows the sort key of an item from its JSON and from the names of these types."""
+    return types <= {"bool", "number", "str", "other"} or (len(types) == 1 and types <= FROM_TEXT.keys())
 
 
 def _members(annotation: Any) -> list[Any]:

@@ -50,6 +50,17 @@ class Reading[R]:
             raise errors[0]
         return Page(records, cursor, tuple(errors))
 
+    def each(self, found: Iterable[tuple[bytes, bytes | None]]) -> list[R | None]:
+        """The record or None for each pair of a packed key and its stored value."""
+        records = list[R | None]()
+        for key, stored in found:
+            try:
+                records.append(None if stored is None else self.record(key, stored))
+            except ValueError as error:
+                pass_on(error)
+                raise self._place.unreadable(key, error) from None
+        return records
+
     def record(self, key: bytes, stored: bytes) -> R:
         """The record under a packed key. An update of one with another key would overwrite that other record."""
         record = self._checks.record(stored)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import functools
 from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
@@ -14,7 +15,7 @@ from kvorum_client.tables._json import shown
 from kvorum_client.tables._lookups import Lookup
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, kind_of
 from kvorum_client.tables._reading import Reading
-from kvorum_client.tables._rows import Row
+from kvorum_client.tables._rows import DAMAGED, ITEMS, Row, names_of
 from kvorum_client.tables._shape import Shape
 from kvorum_client.tables._stored import Spec
 from kvorum_client.tuples import pack, unpack
@@ -35,7 +36,7 @@ class Records[R]:
     def __init__(self, cls: type[R], key: str) -> None:
         self.shape, self.key = Shape(cls), key
         self._keys = Lookup(self.shape, key)
-        if "." in key or not self._keys.kinds <= {None, *map(kind_of, (str, int, UUID))}:
+        if names_of(key) != (key,) or not self._keys.kinds <= {None, *map(kind_of, (str, int, UUID))}:
             msg = f"the key must be a field of the record itself that holds a str, an int or a UUID; {key!r} is not"
             raise TypeError(msg)
         self.specs: dict[bytes, Spec] = {}
@@ -43,8 +44,12 @@ class Records[R]:
 
     def define(self, fields: tuple[str, ...], *, unique: bool) -> tuple[Spec, list[Lookup]]:
         """Add an index."""
-        lookups = [Lookup(self.shape, path) for path in fields]
-        spec = Spec(fields, unique, [default for path in fields for default in self.shape.paths.defaults(path)])
+        paths, lookups = self.shape.paths, [Lookup(self.shape, path) for path in fields]
+        if len(lists := [path for path in fields if path.endswith(ITEMS)]) > 1:
+            msg = f"an index may have one list, not {' and '.join(lists)}"
+            raise ValueError(msg)
+        defaults = [default for path in fields for default in paths.defaults(path)]
+        spec = Spec(fields, unique, defaults, items=paths.type_of(lists[0]) if lists else None)
         self.specs[spec.name] = spec
         return spec, lookups
 
@@ -75,9 +80,35 @@ class Records[R]:
         """For a call that has fetched the definition, and records by their keys or ``through`` an index."""
         return Reading(self.checks(place.defined(defined, through).indexes.values()), place, through)
 
-    def columns(self, definition: Definition, record: R, row: Row) -> Columns[R]:
+    def unindexed(self, place: Place) -> Reading[R]:
+        """For records of any moment, whatever indexes they had."""
+        return Reading(self.checks(), place, None)
+
+    def must_read(self, place: Place, definition: Definition, key: bytes, stored: bytes, row: Row | None) -> None:
+        """Raise ValueError if a read of a record would, by its key or through an index."""
+        specs = [spec for spec in definition.indexes.values() if spec.filled]
+        checks = self.checks(specs)
+        record = Reading(checks, place, None).record(key, stored)
+        if row is None:
+            raise ValueError(DAMAGED)
+        for spec in specs:
+            place.entries(spec, key, row)
+            if spec.name in self.specs:
+                checks.must_sort_as_read(record, row, spec.fields)
+
+    def rows(self, records: Iterable[R]) -> dict[bytes, tuple[R, Row]]:
+        """By packed key, what `Shape.row` gives. Of records with one key, the last counts."""
+        return {self.packed(getattr(record, self.key)): (record, row) for record, row in map(self.shape.row, records)}
+
+    def exclusive_entries(self, place: Place, rows: dict[bytes, tuple[R, Row]]) -> list[bytes]:
+        """The entries that rows would have in the unique indexes that the program defines."""
+        specs = [spec for spec in self.specs.values() if spec.unique]
+        found = (place.possible_entries(spec, key, row) for spec in specs for key, (_, row) in rows.items())
+        return [entry for entries in found for entry, is_exclusive in entries.items() if is_exclusive]
+
+    def columns(self, definition: Definition) -> Callable[[R, Row], Columns[R]]:
         """For a call that stores what `Shape.row` has given."""
-        return Columns(self.checks(definition.indexes.values()), definition, record, row)
+        return functools.partial(Columns, self.checks(definition.indexes.values()), definition)
 
     def updated(self, record: R, change: Callable[[R], R]) -> R:
         """What the function of an update makes of a record."""
@@ -103,4 +134,4 @@ class Records[R]:
         if self.packed(getattr(record, self.key)) != key:
             msg = f"a rewrite cannot change a key, as that of the record {unpack(key)[0]!r}"
             raise ValueError(msg)
-        return self.columns(definition, record, row).rewritten(given)
+        return self.columns(definition)(record, row).rewritten(given)

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from typing import Any, Final, NamedTuple
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._order import sort_key
+from kvorum_client.tables._order import from_text, sort_key
 
 ABSENT: Final = object()
 DAMAGED: Final = "it is damaged, or was not written through its table. Replace it with put, or delete it"
+ITEMS: Final = "[]"
+"""Ends the path that stands for each item of a list."""
+ITEMS_MAX: Final = 1000
 _SORT: Final = "$sort"
 _SORT_BEGINS: Final = b',"$sort":'
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
@@ -45,7 +49,7 @@ class Row(NamedTuple):
     def at(self, path: str) -> Any:
         """The value of a field such as ``address.city``, or `ABSENT`."""
         found: Any = self.fields
-        for name in path.split("."):
+        for name in names_of(path):
             found = found.get(name, ABSENT) if isinstance(found, dict) else ABSENT
         return found
 
@@ -57,6 +61,19 @@ class Row(NamedTuple):
             msg = "an index takes no time without a zone, and no long value"
             raise ValueError(msg)
         return bytes.fromhex(self.sort[path])
+
+    def item_keys(self, path: str, type_name: str) -> set[bytes]:
+        """The sort keys of the items of a list such as ``tags[]``. The name of their type tells what a text means."""
+        if (items := self.at(path)) is ABSENT or items is None:
+            return set()
+        if not isinstance(items, list):
+            msg = f"{path.removesuffix(ITEMS)!r} is no list"
+            raise TypeError(msg)
+        keys = {sort_key(from_text(item, type_name) if isinstance(item, str) else item) for item in items}
+        if len(keys) > ITEMS_MAX:
+            msg = f"an indexed list may have {ITEMS_MAX:,} different values, not {len(keys):,}"
+            raise ValueError(msg)
+        return keys
 
     def sorts_as(self, path: str, value: object) -> bool:
         """Whether a field's JSON is this very value, and tells its sort key."""
@@ -71,6 +88,12 @@ class Row(NamedTuple):
 
 
 NOTHING: Final = Row({}, {})
+
+
+@functools.lru_cache(maxsize=1024)
+def names_of(path: str) -> tuple[str, ...]:
+    """The names of the fields along a path."""
+    return tuple(path.removesuffix(ITEMS).split("."))
 
 
 def is_intact(stored: bytes) -> bool:

@@ -12,7 +12,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import BYTES_BEGIN, shown, sort_keys, to_text, with_bytes
 from kvorum_client.tables._outline import Outline
 from kvorum_client.tables._paths import Paths
-from kvorum_client.tables._rows import Row
+from kvorum_client.tables._rows import Row, names_of
 from kvorum_client.tables._values import first_change, is_model
 
 if TYPE_CHECKING:
@@ -58,7 +58,7 @@ class Shape[R]:
 
     def may_change(self, path: str) -> bool:
         """Whether the class has this field, and may read another value there than was stored."""
-        return path.partition(".")[0] in self.outline.watched_columns and self.paths.type_of(path) is not None
+        return names_of(path)[0] in self.outline.watched_columns and self.paths.type_of(path) is not None
 
     def complaints(self, row: Row) -> list[tuple[tuple[Any, ...], Any, bool]]:
         """What the class cannot read of a row: each place, the value there, and whether no field has its name."""

@@ -1,10 +1,10 @@
-"""The keys of a table, its stored definition, and the one function that writes records with their index entries."""
+"""The keys of a table, and its stored definition."""
 
 from __future__ import annotations
 
 import functools
+import itertools
 import json
-import math
 import re
 from binascii import unhexlify
 from operator import itemgetter
@@ -14,8 +14,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tables._errors import DuplicateError, NotPreparedError, UnreadableRecordError
 from kvorum_client.tables._order import MISSING
-from kvorum_client.tables._rows import Row
-from kvorum_client.toolkit import KEY_TTL
+from kvorum_client.tables._rows import ITEMS, Row
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -25,8 +24,11 @@ if TYPE_CHECKING:
     from kvorum_client.subspace import Subspace
 
 type Reads = Transaction | SnapshotReads
+type Entries = dict[bytes, bool]
+"""The keys that a record has in an index. Each is exclusive if another record with those values would have it too."""
 
-FORMAT: Final = 1
+FORMAT: Final = 2
+"""Only a table with an index on a list has it. All others have format 1."""
 INDEXES_MAX: Final = 64
 
 _DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
@@ -42,6 +44,8 @@ class Spec(NamedTuple):
     defaults: Sequence[tuple[str, Any, dict[str, str]]] = ()
     """The arguments of `Row.with_default` for records that lack an indexed field."""
     filled: bool = False
+    items: str | None = None
+    """If a field is a list, the type of its items. `Definition.types` stores that."""
 
     @property
     def name(self) -> bytes:
@@ -72,8 +76,10 @@ class Definition(NamedTuple):
 
     def encode(self) -> bytes:
         """As JSON."""
-        indexes = [spec._asdict() for spec in self.indexes.values()]
-        found = {"format": FORMAT, "key": self.key, "indexes": indexes, "types": self.types}
+        specs = self.indexes.values()
+        indexes = [{name: value for name, value in spec._asdict().items() if name != "items"} for spec in specs]
+        needed = FORMAT if any(spec.items for spec in specs) else 1
+        found = {"format": needed, "key": self.key, "indexes": indexes, "types": self.types}
         return json.dumps(found | {"nested": self.nested} if self.nested else found).encode()
 
     def with_nested(self, own: dict[str, list[Any]]) -> Definition:
@@ -101,9 +107,14 @@ def _decode(name: str, stored: bytes) -> Definition:
     if found["format"] > FORMAT:
         msg = f"the table {name!r} has format {found['format']}, and this kvorum knows {FORMAT}: upgrade it"
         raise InvalidRequestError(msg)
-    specs = [Spec(tuple(each["fields"]), each["unique"], each["defaults"], each["filled"]) for each in found["indexes"]]
-    indexes = {spec.name: spec for spec in specs}
-    return Definition(found["key"], indexes, found.get("types", {}), found.get("nested", {}))
+    types = found.get("types", {})
+    specs = [_spec(each, types) for each in found["indexes"]]
+    return Definition(found["key"], {spec.name: spec for spec in specs}, types, found.get("nested", {}))
+
+
+def _spec(stored: dict[str, Any], types: dict[str, str]) -> Spec:
+    items = next((types[path] for path in stored["fields"] if path.endswith(ITEMS)), None)
+    return Spec(tuple(stored["fields"]), stored["unique"], stored["defaults"], stored["filled"], items)
 
 
 def possible_definitions(key: bytes) -> list[bytes]:
@@ -130,41 +141,14 @@ def pointed(value: bytes) -> bytes:
         return b""
 
 
-class Entry(NamedTuple):
-    """The key that a record has in an index."""
-
-    key: bytes
-    is_exclusive: bool
-    """Whether another record with the same values would have the same key."""
-
-
-class Write(NamedTuple):
-    """The change of one record. ``key`` is packed; None is no record."""
-
-    key: bytes
-    old: Row | None
-    new: Row | None
-    ttl_s: float | None = None
-    keeps_ttl: bool = False
-    """Whether the record and the entries that stay keep their own end. ``ttl_s`` is then for new entries."""
-
-
-class _Move(NamedTuple):
-    """What a write does in one index."""
-
-    spec: Spec
-    write: Write
-    old: Entry | None
-    new: Entry | None
-
-    def stays(self) -> bool:
-        """Whether the entry exists, with the end that the record keeps."""
-        return self.write.keeps_ttl and self.spec.filled and self.old == self.new
-
-    def contested(self) -> list[bytes]:
-        """The entries that another record may hold. Until the index is filled, the old one may be a duplicate's."""
-        entries = [self.new] if self.spec.filled else [self.new, self.old]
-        return [entry.key for entry in entries if entry and entry.is_exclusive]
+def key_of(packed: bytes) -> Any:
+    """The key of a record as a program knows it. What a plain write has put there is a tuple, or else None."""
+    try:
+        key = unpack(packed)
+    except ValueError as error:
+        pass_on(error)
+        return None
+    return key[0] if len(key) == 1 else key or None
 
 
 class Place:
@@ -207,109 +191,53 @@ class Place:
                 msg = f"the table {self.name!r} sorts the field {path!r} as {stored}, not as {own}: {way_out}"
                 raise InvalidRequestError(msg)
 
-    def entry(self, spec: Spec, key: bytes, row: Row) -> Entry:
-        """A record's entry in an index. Raises ValueError if a value has no place there."""
+    def entries(self, spec: Spec, key: bytes, row: Row) -> Entries:
+        """A record's entries in an index. Raises ValueError if a value has no place there."""
         try:
-            values = [row.sort_key(path) for path in spec.fields]
+            choices = _with_items(spec, spec.items, row) if spec.items else [[*map(row.sort_key, spec.fields)]]
         except (TypeError, ValueError) as error:
             pass_on(error)
-            msg = f"the record {unpack(key)[0]!r} of {self.name!r} cannot be indexed on {', '.join(spec.fields)}"
-            msg += f": {error}"
+            msg = f"the record {key_of(key)!r} of {self.name!r} cannot be indexed on {', '.join(spec.fields)}: {error}"
             raise ValueError(msg) from None
-        is_exclusive = spec.unique and MISSING not in values
-        return Entry(b"".join((self.prefix, spec.name, *values, b"" if is_exclusive else key)), is_exclusive)
+        stem, entries = self.prefix + spec.name, {}
+        for values in choices:
+            is_exclusive = spec.unique and MISSING not in values
+            entries[b"".join((stem, *values, b"" if is_exclusive else key))] = is_exclusive
+        return entries
 
-    def possible_entry(self, spec: Spec, key: bytes, row: Row | None) -> Entry | None:
-        """Like `entry`, but None where there can be none."""
+    def possible_entries(self, spec: Spec, key: bytes, row: Row | None) -> Entries:
+        """Like `entries`, but none where there can be none."""
         try:
-            return None if row is None else self.entry(spec, key, row)
+            return {} if row is None else self.entries(spec, key, row)
         except ValueError as error:
             pass_on(error)
-            return None
+            return {}
 
     def owns(self, spec: Spec, entry: bytes, key: bytes, row: Row | None) -> bool:
         """Whether a stored record has this entry. An entry can outlive its record, and plain writes can change one."""
-        own = self.possible_entry(spec, key, row)
-        return own is not None and own.key == entry
+        return entry in self.possible_entries(spec, key, row)
 
     def unreadable(self, key: bytes, why: object) -> UnreadableRecordError:
         """The error that names a record."""
-        error = UnreadableRecordError(f"the record {unpack(key)[0]!r} of {self.name!r} is unreadable: {why}")
-        error.key = unpack(key)[0]
+        error = UnreadableRecordError(f"the record {key_of(key)!r} of {self.name!r} is unreadable: {why}")
+        error.key = key_of(key)
         return error
 
-    async def with_ttls(self, tr: Transaction, writes: list[Write]) -> list[Write]:
-        """Give each write the time that its record has left. If the record changes or ends, the commit conflicts."""
-        keys = [self.records + write.key for write in writes]
-        for key in keys:
-            tr.add_read_conflict_key(key)
-        shortest, longest, _ = KEY_TTL
-        return [
-            write if left == math.inf else write._replace(ttl_s=min(max(left or 0, shortest), longest))
-            for write, left in zip(writes, await tr.ttl_many(keys), strict=True)
-        ]
-
-    async def keeping_ttl(self, tr: Transaction, write: Write) -> Write:
-        """The write with the end of the record that it replaces, which this transaction may have written itself."""
-        key = self.records + write.key
-        if tr.written(key)[0]:
-            for step in reversed(tr.scopes.log_of(tr.given).operations):
-                if step.key == key and step.type == "set":
-                    return write._replace(ttl_s=step.ttl_ms and step.ttl_ms / 1000)
-        return (await self.with_ttls(tr, [write._replace(keeps_ttl=True)]))[0]
-
-    def duplicate(self, spec: Spec, holder: bytes, key: bytes) -> DuplicateError:
-        """The error for a record whose entry has the value ``holder`` already. It shows no values of fields."""
-        keys = unpack(pointed(holder) + key)
+    def duplicate(self, fields: tuple[str, ...], holder: bytes, key: bytes) -> DuplicateError:
+        """The error for a record whose values the record ``holder`` has already. It shows no values of fields."""
+        keys = key_of(holder), key_of(key)
         error = DuplicateError(
-            f"the records {keys[0]!r} and {keys[1]!r} of {self.name!r} cannot have the same {', '.join(spec.fields)}"
+            f"the record {keys[0]!r} of {self.name!r} exists already"
+            if holder == key
+            else f"the records {keys[0]!r} and {keys[1]!r} of {self.name!r} cannot have the same {', '.join(fields)}"
         )
-        error.fields, error.keys = spec.fields, keys
+        error.fields, error.keys = fields, keys
         return error
 
-    async def write(
-        self, tr: Transaction, specs: Iterable[Spec], writes: Sequence[Write], holders: dict[bytes, bytes | None]
-    ) -> None:
-        """Write records and their entries. ``holders`` has the entries that the transaction has just read."""
-        moves = [self._planned(spec, each) for spec in specs for each in writes]
-        if unread := [key for move in moves for key in move.contested() if key not in holders]:
-            holders.update(zip(unread, await tr.get_many(unread), strict=True))
-        await self._forget_orphans(tr, moves, holders)
-        for move in moves:
-            self._move(tr, holders, move)
-        for each in writes:
-            self._write_record(tr, each)
 
-    def _write_record(self, tr: Transaction, write: Write) -> None:
-        if write.new is None:
-            tr.delete(self.records + write.key)
-        elif write.keeps_ttl:
-            tr.set(self.records + write.key, write.new.encode(), keep_ttl=True)
-        else:
-            tr.set(self.records + write.key, write.new.encode(), ttl_s=write.ttl_s)
-
-    async def _forget_orphans(self, tr: Transaction, moves: list[_Move], holders: dict[bytes, bytes | None]) -> None:
-        """Free the wanted entries that point to another record, which does not own them."""
-        for spec, write, _, new in moves:
-            if new and (holder := holders.get(new.key)) and (key := pointed(holder)) != write.key:
-                is_owned = self.owns(spec, new.key, key, Row.decode(await tr.get(self.records + key)))
-                holders[new.key] = holder if is_owned else None
-
-    def _planned(self, spec: Spec, write: Write) -> _Move:
-        new = None if write.new is None else self.entry(spec, write.key, write.new)
-        return _Move(spec, write, self.possible_entry(spec, write.key, write.old), new)
-
-    def _move(self, tr: Transaction, holders: dict[bytes, bytes | None], move: _Move) -> None:
-        spec, write, old, new = move
-        own = pointer(write.key)
-        if old and old != new and holders.get(old.key, own) == own:
-            tr.delete(old.key)
-            holders[old.key] = None
-        if new is None or move.stays():
-            return
-        holder = holders.get(new.key) or own
-        if holder == own:
-            tr.set(new.key, own, ttl_s=write.ttl_s)  # also if it stays, so that it ends with the record
-            holders[new.key] = own
-        elif spec.filled or old != new:  # else the duplicate is older than the index, and the filling reports it
-            raise self.duplicate(spec, holder, write.key)
+def _with_items(spec: Spec, items: str, row: Row) -> Iterable[Sequence[bytes]]:
+    """The sort keys of all fields, for each item of the one that is a list."""
+    keys = [
+        sorted(row.item_keys(path, items)) if path.endswith(ITEMS) else [row.sort_key(path)] for path in spec.fields
+    ]
+    return [*itertools.product(*keys)]

@@ -6,20 +6,25 @@ import dataclasses
 import functools
 import inspect
 from collections import deque
-from datetime import UTC, datetime
+from datetime import datetime
 from decimal import Decimal
 from enum import Enum, EnumType
 from itertools import zip_longest
 from types import FunctionType, NoneType
-from typing import Any, Final, NamedTuple, get_origin, get_type_hints
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, get_origin, get_type_hints
 
 from pydantic import BaseModel
 from pydantic.dataclasses import is_pydantic_dataclass, rebuild_dataclass
 from pydantic.fields import FieldInfo
 
-from kvorum_client.tables._rows import ABSENT
+from kvorum_client.tables._rows import ABSENT, names_of
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 _PLAIN: Final = frozenset({str, int, bool, bytes, NoneType})
+_SEQUENCES: Final = (list, tuple, deque)
+_SETS: Final = (set, frozenset)
 
 
 def is_model(cls: Any) -> bool:
@@ -77,9 +82,7 @@ def _names_only_constants(function: FunctionType) -> bool:
 
 def value_at(record: Any, path: str) -> Any:
     """The value of a field such as ``address.city``. None if the record has no such field."""
-    if "." not in path:
-        return getattr(record, path, None)
-    for name in path.split("."):
+    for name in names_of(path):
         record = getattr(record, name, None)
     return record
 
@@ -94,33 +97,38 @@ class Change(NamedTuple):
 
 def first_change(given: Any, read: Any, *, heeds_order: bool = False) -> Change | None:
     """The first difference in a type or a value. The order of a dict counts only with ``heeds_order``."""
-    if given is read:
+    if given is read or (type(given) in _PLAIN and type(read) is type(given) and given == read):
         return None
-    pairs = _pairs(given, read) if type(given) is type(read) and type(given) not in _PLAIN else None
-    if pairs is None:
+    if (pairs := _pairs(given, read, heeds_order=heeds_order)) is None:
         return None if _is_same(given, read) else Change((), given, read)
-    if heeds_order and isinstance(given, dict):
-        pairs.append(("order", [*given], [*read]))
     for name, before, after in pairs:
         if change := first_change(before, after, heeds_order=heeds_order):
             return change._replace(path=(name, *change.path))
     return None
 
 
-def _pairs(given: Any, read: Any) -> list[tuple[object, Any, Any]] | None:
-    """What two values of one class hold, side by side. None for single values."""
+def _pairs(given: Any, read: Any, *, heeds_order: bool) -> list[tuple[object, Any, Any]] | None:
+    """What two values of one class hold, side by side. None for single values, and for those of two classes."""
+    if type(given) is not type(read):
+        return None
     cls: Any = type(given)
     if fields := fields_of(cls):
-        own = [(name, getattr(given, name, None), getattr(read, name, None)) for name in fields]
-        extras = getattr(given, "__pydantic_extra__", None), getattr(read, "__pydantic_extra__", None)
-        return [*own, *_keyed_pairs(extras[0] or {}, extras[1] or {})] if any(extras) else [*own]
-    if isinstance(given, list | tuple | deque):
-        return [(at, *pair) for at, pair in enumerate(zip_longest(given, read, fillvalue=ABSENT))]
+        return _field_pairs(given, read, fields)
+    if isinstance(given, _SEQUENCES):
+        return [*zip_longest(range(max(len(given), len(read))), given, read, fillvalue=ABSENT)]
     if isinstance(given, dict):
-        return _keyed_pairs(given, read)
-    if isinstance(given, set | frozenset):
+        return [*_keyed_pairs(given, read), *([("order", [*given], [*read])] if heeds_order else [])]
+    if isinstance(given, _SETS):
         return _keyed_pairs(dict.fromkeys(given), dict.fromkeys(read))
     return None
+
+
+def _field_pairs(given: Any, read: Any, names: Iterable[str]) -> list[tuple[object, Any, Any]]:
+    pairs: list[tuple[object, Any, Any]] = [
+        (name, getattr(given, name, None), getattr(read, name, None)) for name in names
+    ]
+    extras = getattr(given, "__pydantic_extra__", None), getattr(read, "__pydantic_extra__", None)
+    return pairs + _keyed_pairs(extras[0] or {}, extras[1] or {}) if any(extras) else pairs
 
 
 def _keyed_pairs(given: dict[Any, Any], read: dict[Any, Any]) -> list[tuple[object, Any, Any]]:
@@ -135,7 +143,7 @@ def _is_same(given: Any, read: Any) -> bool:
     """For single values. An `int` may stand for a `float`, as in Python's typing."""
     cls: Any = type(given)
     if isinstance(given, datetime) and isinstance(read, datetime):
-        return _moment(given) == _moment(read)
+        return _is_same_time(given, read)
     if cls is not type(read):
         return (cls, type(read)) == (int, float) and bool(given == read)
     if cls in (float, Decimal):
@@ -147,6 +155,7 @@ def _is_same(given: Any, read: Any) -> bool:
     return first_change(given.__reduce_ex__(2)[1:3], read.__reduce_ex__(2)[1:3]) is None  # the state that a copy gets
 
 
-def _moment(value: datetime) -> object:
+def _is_same_time(given: datetime, read: datetime) -> bool:
     """A time is its instant and its offset. ``==`` is false in an hour that a zone has twice."""
-    return value.replace(tzinfo=UTC), value.utcoffset()
+    is_same_instant = given == read or given.replace(tzinfo=None) == read.replace(tzinfo=None)
+    return is_same_instant and given.utcoffset() == read.utcoffset()

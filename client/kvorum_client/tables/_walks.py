@@ -11,10 +11,12 @@ from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import ConflictError, InvalidRequestError
 from kvorum_client.subspace import BEHIND_ALL
+from kvorum_client.tables import _writing
 from kvorum_client.tables._errors import InventionError, NotPreparedError
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
 from kvorum_client.tables._rows import DAMAGED, Row, is_intact
-from kvorum_client.tables._stored import INDEXES_MAX, Definition, Write, pointed, pointer
+from kvorum_client.tables._stored import INDEXES_MAX, Definition, key_of, pointed, pointer
+from kvorum_client.tables._writing import Write, with_ttls
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -24,7 +26,8 @@ if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
     from kvorum_client.results import KeyValue
     from kvorum_client.tables._checks import Checks
-    from kvorum_client.tables._stored import Place, Spec
+    from kvorum_client.tables._stored import Entries, Place, Spec
+    from kvorum_client.tables._writing import Holders
 
 BATCH_RECORDS: Final = 500
 BATCH_WRITES: Final = 5000
@@ -115,6 +118,7 @@ class Walk(ABC):
         self._progress = place.walks + name
         self._tried: tuple[bytes, int] | None = None
         """Where the last attempt began, and how many records it took."""
+        self._is_retry = False
         self._ahead: list[bytes] = []
         """The keys of the next records, which take about a mebibyte together."""
 
@@ -154,7 +158,8 @@ class Walk(ABC):
 
     async def _limit(self, definition: Definition, begin: bytes, end: bytes) -> int:
         """How many records to read, so that large ones do not fill the memory. Half as many after a conflict."""
-        if self._tried and self._tried[0] == begin:
+        self._is_retry = self._tried is not None and self._tried[0] == begin
+        if self._tried and self._is_retry:
             limit = self._tried[1] // 2
         else:
             limit = min(BATCH_RECORDS, BATCH_WRITES // (1 + 2 * len(definition.indexes)))
@@ -168,13 +173,11 @@ class Walk(ABC):
     def _planned(self, definition: Definition, pairs: list[KeyValue]) -> tuple[list[Write], int]:
         """The writes for as many records as one commit can take, and the number of those records."""
         place, specs, writes, size = self._place, definition.indexes.values(), list[Write](), 0
-        # At worst an entry is deleted, and another one is read and set.
-        entry_bytes = 3 * SORT_KEY_BYTES_MAX * sum(len(spec.fields) for spec in specs)
         for taken, (stored_key, stored) in enumerate(pairs):
             if (write := self._write(definition, stored_key[len(place.records) :], stored)) is None:
                 continue
             new = write.new.encode() if write.new and write.new is not write.old else stored
-            size += entry_bytes + 4 * len(stored_key) * len(specs) + len(new)
+            size += len(new) + sum(_entry_bytes(spec, write, len(stored_key)) for spec in specs)
             if writes and size > BATCH_BYTES:
                 return writes, taken
             writes.append(write)
@@ -192,7 +195,7 @@ class Walk(ABC):
     def _not_indexable(self, key: bytes, path: str) -> ValueError:
         """No lookup would find a record that the class reads with another value than its writer had."""
         return ValueError(
-            f"the record {unpack(key)[0]!r} of {self._place.name!r} cannot be indexed on {path}:"
+            f"the record {key_of(key)!r} of {self._place.name!r} cannot be indexed on {path}:"
             " the class reads another type or value than was stored. Rewrite the table first"
         )
 
@@ -205,7 +208,18 @@ class Walk(ABC):
     async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
         """Write the rows that have changed."""
         changed = [write for write in writes if write.new is not write.old]
-        await self._place.write(tr, definition.indexes.values(), await self._place.with_ttls(tr, changed), {})
+        await _writing.write(
+            tr, self._place, definition.indexes.values(), await with_ttls(tr, self._place, changed), {}
+        )
+
+
+def _entry_bytes(spec: Spec, write: Write, key_bytes: int) -> int:
+    """At worst an entry is deleted, and another one is read and set. That also bounds the number of a list's writes."""
+    count = 1
+    for path in spec.fields if spec.items else ():
+        lists = [row.at(path) for row in (write.old, write.new) if row]
+        count = max(count, *(len(each) if isinstance(each, list) else 0 for each in lists))
+    return count * (3 * SORT_KEY_BYTES_MAX * len(spec.fields) + 4 * key_bytes)
 
 
 class Fill(Walk):
@@ -224,28 +238,46 @@ class Fill(Walk):
 
     async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
         place, spec = self._place, definition.indexes[self._name]
-        entries = {write.key: place.entry(spec, write.key, write.new).key for write in writes if write.new}
+        entries = {write.key: place.entries(spec, write.key, write.new) for write in writes if write.new}
         self._must_sort_as_read(spec, writes)
-        holders = dict(zip(entries.values(), await tr.snapshot.get_many(entries.values()), strict=True))
-        lacking = [write for write in writes if holders[entries[write.key]] != pointer(write.key)]
-        whole = []
-        for write in await place.with_ttls(tr, lacking):
-            entry = entries[write.key]
-            if holder := holders[entry]:
-                raise place.duplicate(spec, holder, write.key)
-            holders[entry] = pointer(write.key)
-            if spec.unique:
-                tr.add_read_conflict_key(entry)
+        holders = await self._holders(tr, spec, [entry for own in entries.values() for entry in own])
+        lacking = [write for write in writes if _lacks(write, entries[write.key], holders)]
+        plain, whole = list[tuple[bytes, bytes | None]](), list[Write]()
+        for write in await with_ttls(tr, place, lacking):
+            own = self._claimed(tr, spec, write.key, entries[write.key], holders)
             if write.ttl_s is None and write.new is write.old:
-                tr.set(entry, pointer(write.key))
+                plain += own
             else:  # only keys of one commit end at the same moment
                 whole.append(write)
-        await place.write(tr, definition.indexes.values(), whole, {})
+        tr._write_all("set", plain)  # noqa: SLF001 - of this package
+        await _writing.write(tr, place, definition.indexes.values(), whole, {})
+
+    async def _holders(self, tr: Transaction, spec: Spec, entries: list[bytes]) -> Holders:
+        """An entry that can't be a duplicate is read only after a conflict, to leave a busy record to its writers."""
+        if spec.unique or self._is_retry:
+            return dict(zip(entries, await tr.snapshot.get_many(entries), strict=True))
+        return {}
+
+    def _claimed(
+        self, tr: Transaction, spec: Spec, key: bytes, entries: Entries, holders: Holders
+    ) -> list[tuple[bytes, bytes]]:
+        own = pointer(key)
+        for entry in entries if spec.unique else ():
+            if (holder := holders[entry] or own) != own:
+                raise self._place.duplicate(spec.fields, pointed(holder), key)
+            holders[entry] = own
+            tr.add_read_conflict_key(entry)
+        return [(entry, own) for entry in entries]
 
     def _must_sort_as_read(self, spec: Spec, writes: list[Write]) -> None:
         for write in writes:
             if write.new and (path := self._checks.misread_row(write.new, spec.fields)):
                 raise self._not_indexable(write.key, path)
+
+
+def _lacks(write: Write, entries: Entries, holders: Holders) -> bool:
+    own = pointer(write.key)
+    return write.new is not write.old or any(holders.get(entry) != own for entry in entries)
 
 
 class Rewrite(Walk):
@@ -268,7 +300,7 @@ class Rewrite(Walk):
         try:
             new = self._change(definition, key, old)
         except Exception as error:
-            error.add_note(f"while rewriting the record {unpack(key)[0]!r} of {self._place.name!r}")
+            error.add_note(f"while rewriting the record {key_of(key)!r} of {self._place.name!r}")
             raise
         return None if new.encode() == stored else Write(key, old, new)
 

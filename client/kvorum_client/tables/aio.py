@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import functools
 import inspect
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
@@ -19,18 +19,23 @@ from kvorum_client.database import (
     ReadTransaction,
     transactional,
 )
-from kvorum_client.errors import InvalidRequestError
-from kvorum_client.tables import _walks
+from kvorum_client.database.values.given import keys_of
+from kvorum_client.errors import InvalidRequestError, TooLargeError
+from kvorum_client.tables import _walks, _writing
+from kvorum_client.tables._audit import Audit, Problem
 from kvorum_client.tables._errors import DuplicateError
+from kvorum_client.tables._feed import RecordCommits
 from kvorum_client.tables._order import FIELDS_MAX, sort_key
 from kvorum_client.tables._pages import Page, Span
-from kvorum_client.tables._rows import Row
-from kvorum_client.tables._stored import Place, Spec, Write, pointed
+from kvorum_client.tables._rows import ITEMS, Row
+from kvorum_client.tables._stored import Place, Spec, pointed
+from kvorum_client.tables._writing import Write, keeping_ttl
 from kvorum_client.toolkit import ttl_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 
+    from kvorum_client.database import AsyncCommits
     from kvorum_client.tables._lookups import Lookup
     from kvorum_client.tables._reading import Found, Reading
     from kvorum_client.tables._stored import Reads
@@ -39,6 +44,9 @@ if TYPE_CHECKING:
 
 RecordKey = str | int | UUID
 type Change = Callable[[dict[str, Any]], dict[str, Any]]
+type _Existing = Literal["replace", "keep", "refuse"]
+"""What a write does to a record with its key: replace it, replace it and keep its TTL, or raise."""
+type _GetMany = Callable[[list[bytes]], Awaitable[list[bytes | None]]]
 _Source = AsyncDatabase | AsyncTransaction
 _ReadSource = AsyncDatabase | AsyncReadTransaction
 
@@ -83,9 +91,17 @@ class AsyncTable[R]:
         if keep_ttl and ttl is not None:
             msg = "keep_ttl excludes ttl: give one of them"
             raise InvalidRequestError(msg)
-        return self._put(
-            _writable(db), *self._records.shape.row(record), None if ttl is None else ttl_of(ttl), keep_ttl=keep_ttl
-        )
+        return self._put(_writable(db), self._records.rows([record]), _ttl_s(ttl), "keep" if keep_ttl else "replace")
+
+    @inspect.markcoroutinefunction
+    def put_many(self, db: _Source, records: Iterable[R], *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
+        """Store all records in one transaction, or none. See `Table.put_many`."""
+        return _in_parts_else(db, self._put(_writable(db), self._records.rows(records), _ttl_s(ttl), "replace"))
+
+    @inspect.markcoroutinefunction
+    def insert(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
+        """Store a record whose key is new. See `Table.insert`."""
+        return self._put(_writable(db), self._records.rows([record]), _ttl_s(ttl), "refuse")
 
     @inspect.markcoroutinefunction
     def update(self, db: _Source, key: RecordKey, change: Callable[[R], R]) -> Coroutine[Any, Any, R | None]:
@@ -95,12 +111,22 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def get(self, db: _ReadSource, key: RecordKey) -> Coroutine[Any, Any, R | None]:
         """Return the record with this key, or None."""
-        return _read(db, functools.partial(self._get, self._place(db), self._records.spellings(key)))
+        return self._get(db, [key], lambda records: records[0])
+
+    @inspect.markcoroutinefunction
+    def get_many(self, db: _ReadSource, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, list[R | None]]:
+        """Return the record or None for each key, in the order of the keys and from one snapshot."""
+        return self._get(db, keys_of(keys), list)
 
     @inspect.markcoroutinefunction
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
         """Delete the record with this key, and return whether it existed."""
-        return self._delete(_writable(db), self._records.spellings(key))
+        return self._delete(_writable(db), [self._records.spellings(key)], bool)
+
+    @inspect.markcoroutinefunction
+    def delete_many(self, db: _Source, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, int]:
+        """Delete these records in one transaction, and return how many of them existed."""
+        return _in_parts_else(db, self._delete(_writable(db), [*map(self._records.spellings, keys_of(keys))], int))
 
     @inspect.markcoroutinefunction
     def page(
@@ -141,6 +167,17 @@ class AsyncTable[R]:
         rewritten = functools.partial(self._records.rewritten, change)
         await _walks.Rewrite(db, place, name, self._records.checks(), rewritten).run()
 
+    async def check(self, db: AsyncDatabase, *, repair: bool = False) -> list[Problem]:
+        """Compare the records with the indexes, and return the problems. See `Table.check`."""
+        return await Audit(db, self._place(_database(db)), self._records, repairs=repair).run()
+
+    def commits(
+        self, db: AsyncDatabase, *, after: str | None = None, skip_unreadable: bool = False
+    ) -> AsyncCommits[R | None]:
+        """Follow the records, to keep a copy elsewhere. See `Table.commits`."""
+        place = self._place(_database(db))
+        return RecordCommits(db, place, self._records.unindexed(place), after, skips=skip_unreadable)
+
     async def _fill(self, db: AsyncDatabase, place: Place, index: Spec) -> None:
         try:
             await _walks.Fill(db, place, index.name, self._records.checks()).run()
@@ -152,17 +189,23 @@ class AsyncTable[R]:
             raise
 
     @transactional
-    async def _put(self, tr: AsyncTransaction, record: R, row: Row, ttl_s: float | None, *, keep_ttl: bool) -> None:
-        place, key = self._place(tr), self._records.packed(getattr(record, self._records.key))
+    async def _put(
+        self, tr: AsyncTransaction, rows: dict[bytes, tuple[R, Row]], ttl_s: float | None, existing: _Existing
+    ) -> None:
+        place, client = self._place(tr), tr.client
         # The stored indexes are usually those of this code, so their entries are read in the same request.
-        likely = [place.possible_entry(spec, key, row) for spec in self._records.specs.values() if spec.unique]
-        entries = [entry.key for entry in likely if entry and entry.is_exclusive]
-        defined, stored, *holders = await tr.client.get_many([place.definition, place.records + key, *entries])
-        definition, old = place.writable(defined), Row.decode(stored)
-        write = Write(key, old, self._records.columns(definition, record, row).put(stored, old), ttl_s)
-        if keep_ttl and stored is not None:
-            write = await place.keeping_ttl(tr.client, write)
-        await place.write(tr.client, definition.indexes.values(), [write], dict(zip(entries, holders, strict=True)))
+        likely = self._records.exclusive_entries(place, rows)
+        defined, *found = await client.get_many([place.definition, *map(place.records.__add__, rows), *likely])
+        definition, writes = place.writable(defined), []
+        columns = self._records.columns(definition)
+        for (key, (record, row)), stored in zip(rows.items(), found, strict=False):
+            if existing == "refuse" and stored is not None:
+                raise place.duplicate((place.key_field,), key, key)
+            old = Row.decode(stored)
+            write = Write(key, old, columns(record, row).put(stored, old), ttl_s)
+            writes.append(await keeping_ttl(client, place, write) if existing == "keep" and stored else write)
+        holders = dict(zip(likely, found[len(rows) :], strict=True))
+        await _writing.write(client, place, definition.indexes.values(), writes, holders)
 
     @transactional
     async def _update(self, tr: AsyncTransaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
@@ -172,17 +215,25 @@ class AsyncTable[R]:
         return changed
 
     @transactional
-    async def _delete(self, tr: AsyncTransaction, keys: list[bytes]) -> bool:
+    async def _delete[T](self, tr: AsyncTransaction, keys: list[list[bytes]], result: Callable[[int], T]) -> T:
         place = self._place(tr)
-        defined, key, stored = await _first(tr.client, place, keys)
-        specs = place.defined(defined).indexes.values()
-        if stored is not None:
-            await place.write(tr.client, specs, [Write(key, Row.decode(stored), None)], {})
-        return stored is not None
+        defined, found = await _look_up(tr.client.get_many, place, keys)
+        writes = {key: Write(key, Row.decode(stored), None) for key, stored in found if stored is not None}
+        await _writing.write(tr.client, place, place.defined(defined).indexes.values(), [*writes.values()], {})
+        return result(len(writes))
 
-    async def _get(self, place: Place, keys: list[bytes], tr: Reads) -> R | None:
-        defined, key, stored = await _first(tr, place, keys)
-        return next(iter(self._records.reading(place, defined).page([(b"", key, stored)]).items), None)
+    def _get[T](
+        self, db: _ReadSource, keys: Iterable[object], result: Callable[[list[R | None]], T]
+    ) -> Coroutine[Any, Any, T]:
+        place, wanted = self._place(db), [*map(self._records.spellings, keys)]
+
+        async def read(get_many: _GetMany) -> T:
+            defined, found = await _look_up(get_many, place, wanted)
+            return result(self._records.reading(place, defined).each(found))
+
+        if isinstance(db, AsyncDatabase):  # one call sees one moment, so it needs no transaction
+            return read(functools.partial(db.client.get_many, consistency="read_index"))
+        return _read(db, lambda tr: read(tr.get_many))
 
     async def _drop(self, db: AsyncDatabase, is_chosen: Callable[[Spec], bool]) -> bool:
         place = self._place(_database(db))
@@ -258,6 +309,9 @@ class AsyncIndex[R]:
         return self._table._records.reading(place, defined, self._spec), zip(entries, keys, stored, strict=True)
 
     def _span(self, place: Place, values: tuple[object, ...], begin: object, end: object) -> Span:
+        if self._spec.items and any(path.endswith(ITEMS) for path in self._spec.fields[len(values) :]):
+            msg = f"an index on {', '.join(self._spec.fields)} needs a value of its list, or records would repeat"
+            raise TypeError(msg)
         if len(values) + (begin is not None or end is not None) > len(self._lookups):
             msg = f"too many values for an index on {', '.join(self._spec.fields)}; bounds are for the next field"
             raise TypeError(msg)
@@ -269,11 +323,32 @@ class AsyncIndex[R]:
         return Span(b"".join((place.prefix, self._spec.name, *keys)), *bounds)
 
 
-async def _first(tr: Reads, place: Place, keys: list[bytes]) -> tuple[bytes | None, bytes, bytes | None]:
-    """The definition, and the first of the keys that has a record, with that record."""
-    defined, *found = await tr.get_many([place.definition, *(place.records + key for key in keys)])
-    at = 0 if found[0] is not None else -1
-    return defined, keys[at], found[at]
+async def _look_up(
+    get_many: _GetMany, place: Place, keys: list[list[bytes]]
+) -> tuple[bytes | None, list[tuple[bytes, bytes | None]]]:
+    """The definition; and for each key, the first of its spellings that has a record, with that record."""
+    spelt = [key for spellings in keys for key in spellings]
+    defined, *values = await get_many([place.definition, *map(place.records.__add__, spelt)])
+    stored = dict(zip(spelt, values, strict=True))
+    chosen = [spellings[0 if stored[spellings[0]] is not None else -1] for spellings in keys]
+    return defined, [(key, stored[key]) for key in chosen]
+
+
+def _in_parts_else[T](db: object, call: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    """A batch that is a transaction of its own names the way out if it is too large."""
+
+    async def advised() -> T:
+        try:
+            return await call
+        except TooLargeError as error:
+            error.args = (f"{error}. Nothing was written: pass the parts of itertools.batched(..., 500) one by one",)
+            raise
+
+    return advised() if isinstance(db, AsyncDatabase) else call
+
+
+def _ttl_s(ttl: Seconds | None) -> float | None:
+    return None if ttl is None else ttl_of(ttl)
 
 
 def _read[T](db: _ReadSource, work: Callable[[Reads], Awaitable[T]]) -> Coroutine[Any, Any, T]:

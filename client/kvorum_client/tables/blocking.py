@@ -3,22 +3,25 @@
 from __future__ import annotations
 
 import functools
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kvorum_client.database import (
     AsyncDatabase,
     AsyncReadTransaction,
+    Commits,
     Database,
     ReadTransaction,
     Transaction,
     transactional,
 )
+from kvorum_client.database.values.given import keys_of
 from kvorum_client.tables.aio import AsyncTable
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import Callable, Coroutine, Iterable
 
+    from kvorum_client.tables._audit import Problem
     from kvorum_client.tables._pages import Page
     from kvorum_client.tables.aio import AsyncIndex, Change, RecordKey
     from kvorum_client.toolkit import Seconds
@@ -51,6 +54,8 @@ class Table[R]:
         """
         Define an index on these fields, which `prepare` then declares. ``"address.city"`` is a nested field.
 
+        One field may be a list, written as ``"tags[]"``. A record is then found by each of its items.
+
         With ``unique``, no two records may have the same values, unless one of the values is None.
         """
         return Index(self._logic.index(*fields, unique=unique))
@@ -81,6 +86,25 @@ class Table[R]:
         """
         _run(db, lambda twin: self._logic.put(twin, record, ttl=ttl, keep_ttl=keep_ttl))
 
+    def put_many(self, db: Database | Transaction, records: Iterable[R], *, ttl: Seconds | None = None) -> None:
+        """
+        Do `put` for all records in one transaction, or for none. Of records with one key, the last counts.
+
+        Raises:
+            TooLargeError: No transaction can hold the records and their entries. Pass them in parts.
+        """
+        records = [*records]  # a generator may block, so it runs in the caller's thread
+        _run(db, lambda twin: self._logic.put_many(twin, records, ttl=ttl))
+
+    def insert(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None) -> None:
+        """
+        Do `put` for a record whose key is new.
+
+        Raises:
+            DuplicateError: A record has this key, or the same values in a unique index.
+        """
+        _run(db, lambda twin: self._logic.insert(twin, record, ttl=ttl))
+
     def update(self, db: Database | Transaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
         """
         Call ``change`` with a record, and store and return its result. Return None if the key has no record.
@@ -107,6 +131,16 @@ class Table[R]:
             UnreadableRecordError: The record is damaged, or does not fit the class.
         """
         return _run(db, lambda twin: self._logic.get(twin, key))
+
+    def get_many(self, db: Database | ReadTransaction, keys: Iterable[RecordKey]) -> list[R | None]:
+        """Return the record or None for each key, in the order of the keys and from one snapshot."""
+        wanted: list[Any] = keys_of(keys)
+        return _run(db, lambda twin: self._logic.get_many(twin, wanted))
+
+    def delete_many(self, db: Database | Transaction, keys: Iterable[RecordKey]) -> int:
+        """Delete these records in one transaction, and return how many of them existed."""
+        wanted: list[Any] = keys_of(keys)
+        return _run(db, lambda twin: self._logic.delete_many(twin, wanted))
 
     def delete(self, db: Database | Transaction, key: RecordKey) -> bool:
         """Delete the record with this key, and return whether it existed."""
@@ -152,6 +186,29 @@ class Table[R]:
                 several times for a record, and also gets records that have the new shape already.
         """
         _run(db, lambda twin: self._logic.rewrite(twin, name, change))
+
+    def check(self, db: Database, *, repair: bool = False) -> list[Problem]:
+        """
+        Compare the records with the indexes beside live writes, and return the problems. A sound table has none.
+
+        With ``repair``, it also mends the entries that it reports. It never changes a record.
+        """
+        return _run(db, lambda twin: self._logic.check(twin, repair=repair))
+
+    def commits(self, db: Database, *, after: str | None = None, skip_unreadable: bool = False) -> Commits[R | None]:
+        """
+        Do `Database.commits` for the records. A change has a record's key, and the record or None.
+
+        Args:
+            db: The database.
+            after: The `Commit.position` to go on from. By default the feed first loads all records.
+            skip_unreadable: Give an unreadable record as None and log it. By default the feed raises for it.
+        """
+        if not isinstance(source := cast("object", db), Database):
+            msg = f"a feed needs what connect gives, not {type(source).__name__}"
+            raise TypeError(msg)
+        feed = self._logic.commits(db.db, after=after, skip_unreadable=skip_unreadable)
+        return Commits(feed, db._thread)  # noqa: SLF001 - of this package
 
 
 class Index[R]:

@@ -33,13 +33,14 @@ async def delete_key(client: KvorumClient, key: bytes, family: str | None) -> No
 async def _delete_record(tr: Transaction, table: bytes, key: bytes) -> None:
     """The stored definition names all indexes, so this needs no class."""
     from kvorum_client.tables._rows import Row
-    from kvorum_client.tables._stored import Place, Write
+    from kvorum_client.tables._stored import Place
+    from kvorum_client.tables._writing import Write, write
 
     defined, stored = await tr.get_many([table + pack(("definition",)), table + pack(("record",)) + key])
     if defined is not None and stored is not None:
         *path, name = unpack(table)
         place = Place(Subspace(tuple(path)), str(name), json.loads(defined)["key"], lambda _: None)
-        await place.write(tr, place.defined(defined).indexes.values(), [Write(key, Row.decode(stored), None)], {})
+        await write(tr, place, place.defined(defined).indexes.values(), [Write(key, Row.decode(stored), None)], {})
 
 
 def _refusal(table: bytes) -> KvorumError:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client.database.values.given import timeout_of
 
@@ -15,10 +15,10 @@ if TYPE_CHECKING:
     from kvorum_client.database.watches.commits import AsyncCommits, Commit
 
 
-class Commits:
+class Commits[V = Any]:
     """A feed: a blocking iterator of `Commit`, for one thread at a time. `Database.commits` returns one."""
 
-    def __init__(self, commits: AsyncCommits, thread: LoopThread) -> None:
+    def __init__(self, commits: AsyncCommits[V], thread: LoopThread) -> None:
         self._commits = commits
         self._thread = thread
         self._closed = False
@@ -39,11 +39,11 @@ class Commits:
     def __iter__(self) -> Self:
         return self
 
-    def __next__(self) -> Commit:
+    def __next__(self) -> Commit[V]:
         """Wait for the next commit."""
         return self.next()
 
-    def next(self, timeout: Seconds | None = None) -> Commit:
+    def next(self, timeout: Seconds | None = None) -> Commit[V]:
         """
         Wait for the next commit, for at most ``timeout`` seconds. None waits without a limit, also in an outage.
 

@@ -30,11 +30,11 @@ PAGE_BYTES: Final = 2 * 1024 * 1024
 """How much of the present values is asked for, judging by the page before. A node ends any page at 8 MiB."""
 
 
-class Change(NamedTuple):
+class Change[V = Any](NamedTuple):
     """A watch event: what one commit did to one key."""
 
     key: Any
-    value: Any
+    value: V
     """The new value; None if the key was deleted."""
     expired: bool = False
     """True if the key was deleted because its TTL or its lease ended."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, NamedTuple, Self
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from kvorum_client._connections.connection import look_at
 from kvorum_client.database.values.given import timeout_of
@@ -13,6 +13,7 @@ from kvorum_client.database.watches.commit_position import position_text, read_p
 from kvorum_client.database.watches.commit_reader import CommitReader
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
     from types import TracebackType
 
     from kvorum_client.database.values.given import Seconds
@@ -20,10 +21,10 @@ if TYPE_CHECKING:
     from kvorum_client.subspace import Key
 
 
-class Commit(NamedTuple):
+class Commit[V = Any](NamedTuple):
     """One step of a feed: a whole commit, or a page of a load. Apply it and save its position in one transaction."""
 
-    changes: list[Change]
+    changes: list[Change[V]]
     """Apply them in order. Each sets or deletes one key. The list is empty if only the position has moved."""
     position: str
     """Pass it as ``after`` to go on behind this step, in any process."""
@@ -33,7 +34,7 @@ class Commit(NamedTuple):
     """True within a load or a huge clear. Otherwise the copy equals the store at one version after this step."""
 
 
-class AsyncCommits:
+class AsyncCommits[V = Any]:
     """A feed: an async iterator of `Commit`. `AsyncDatabase.commits` returns one."""
 
     _reading: asyncio.Task[None] | None = None
@@ -72,11 +73,11 @@ class AsyncCommits:
     def __aiter__(self) -> Self:
         return self
 
-    async def __anext__(self) -> Commit:
+    async def __anext__(self) -> Commit[V]:
         """Wait for the next commit."""
         return await self.next()
 
-    async def next(self, timeout: Seconds | None = None) -> Commit:  # noqa: ASYNC109 - the twin of `Commits.next`
+    async def next(self, timeout: Seconds | None = None) -> Commit[V]:  # noqa: ASYNC109 - the twin of `Commits.next`
         """Wait for the next commit. The rules of `Commits.next` apply, but a closed feed raises StopAsyncIteration."""
         if not await self._wait(timeout_of(timeout)):
             raise StopAsyncIteration
@@ -102,18 +103,24 @@ class AsyncCommits:
     def _read(self) -> asyncio.Task[None]:
         """The read whose outcome nobody has seen yet, or else a new one."""
         if self._reading is None or self._reading.get_loop().is_closed():
-            self._reading = asyncio.create_task(self._reader.read())
+            self._reading = asyncio.create_task(self._read_steps())
             self._reading.add_done_callback(look_at)
         return self._reading
 
-    def _take(self) -> Commit:
+    def _read_steps(self) -> Coroutine[Any, Any, None]:
+        return self._reader.read()
+
+    def _change(self, event: Any) -> Change[V]:
+        return change_of(event, self._db.space, self._db.codec)
+
+    def _take(self) -> Commit[V]:
         """Safety: a step stays until it is decoded, because the copy would be wrong without it."""
         waiting = self._reader.steps
         steps = [waiting[0]]
         # A page comes together with its changes, so that its position is a young one.
         while steps[-1].position.unloaded and len(steps) < len(waiting) and not waiting[len(steps)].starts_over:
             steps.append(waiting[len(steps)])
-        changes = [change_of(event, self._db.space, self._db.codec) for step in steps for event in step.events]
+        changes = [self._change(event) for step in steps for event in step.events]
         position = steps[-1].position
         commit = Commit(changes, position_text(position, *self._range), steps[0].starts_over, not position.is_whole)
         for _ in steps:

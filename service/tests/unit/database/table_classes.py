@@ -42,6 +42,8 @@ class Kind:
     models: tuple = ()
     """Those whose fields a path can name."""
     has_order: bool = False
+    item: Kind | None = None
+    """For a list of single values."""
 
 
 def single(annotation, *values, has_order=True):
@@ -66,6 +68,13 @@ SINGLES = [
     single(Any, None, 1, True, TEXTS[0], [1], {"a": 1}, {"b": 1.0}, (1,), State.PAID, has_order=False),
     single(pydantic.SecretStr | None, *[None] * 7, pydantic.SecretStr(TEXTS[0]), has_order=False),
 ]
+
+
+def listed(item):
+    def some(chance, version):
+        return [item.value(chance, version) for _ in range(chance.randint(0, 3))]
+
+    return Kind(lambda version: list[item.annotation(version)], some, [], item=item)
 
 
 @dataclass
@@ -174,6 +183,8 @@ class Classes:
         return [self.member(self.kind(depth, is_frozen), NEW)]
 
     def kind(self, depth, is_frozen):
+        if not is_frozen and self.chance.random() < 0.2:
+            return listed(self.chance.choice(SINGLES[:10]))
         if is_frozen or not depth or self.chance.random() < 0.55:
             return self.chance.choice(SINGLES[:11] if is_frozen else SINGLES)
         shape = self.chance.choice(["model", "optional", "list", "list", "dict", "set", "union", "unions"])
@@ -215,5 +226,7 @@ class Classes:
         for each in (model or self.root).of(version):
             if each.kind.has_order and each.name != "id":
                 yield each.name
+            if each.kind.item:
+                yield f"{each.name}[]"
             for inner in each.kind.models:
                 yield from (f"{each.name}.{path}" for path in self.paths(version, inner))

@@ -55,10 +55,19 @@ def named(value):
         yield from named(inner)
 
 
+def names(path):
+    return path.removesuffix("[]").split(".")
+
+
 def at(value, path):
-    for name in path.split("."):
+    for name in names(path):
         value = value.get(name) if isinstance(value, dict) else getattr(value, name, None)
     return value
+
+
+def indexed(value, path):
+    """The values by which an index must find a record, or its JSON."""
+    return (at(value, path) or []) if path.endswith("[]") else [at(value, path)]
 
 
 def as_json(value):
@@ -76,7 +85,7 @@ class Judge:
         paths = sorted({*self.classes.paths(NEW)})
         for path in self.chance.sample(paths, min(2, len(paths))):
             self.indexes[NEW][path] = self.tables[NEW].index(path)
-        self.indexed_names = {name for path in self.indexes[NEW] for name in path.split(".")}
+        self.indexed_names = {name for path in self.indexes[NEW] for name in names(path)}
 
     def stored(self, key):
         text = self.db.with_codec("bytes").get(("t", "record", key))
@@ -109,7 +118,7 @@ class Judge:
         ]
 
     def misread(self, record, stored, paths):
-        return [path for path in paths if as_json(at(record, path)) != at(stored, path)]
+        return [path for path in paths if as_json(indexed(record, path)) != indexed(stored, path)]
 
     def is_unreadable(self, version, stored, paths):
         record = self.pydantic_reads(version, stored)
@@ -119,7 +128,7 @@ class Judge:
         """The record, or None if there is none to read."""
         table, stored = self.tables[version], self.stored(key)
         try:
-            record = table.get(self.db, key)
+            record = table.get(self.db, key) if self.chance.random() < 0.5 else table.get_many(self.db, [-1, key])[1]
         except ValueError as error:
             assert self.is_unreadable(version, stored, self.indexes[version]), f"3: a needless error: {error}"
             assert TEXT not in f"{error} {error.__cause__} {error.__context__}", "4: an error shows a value"
@@ -134,17 +143,22 @@ class Judge:
         if (record := self.read(version, key)) is None:
             return
         for path, index in self.indexes[version].items():
-            value = at(record, path)
-            assert key in self.found(index, path, value), "3: an index misses a record"
-            member = self.members[path.rpartition(".")[2]]
-            if isinstance(value, Decimal) or (value and member.kind.annotation(version) == Lower):
-                given = float(value) if isinstance(value, Decimal) else value.upper()
-                assert key in self.found(index, path, value, given), "3: a lookup misses a value that is converted"
-                self.seen.add("converted")
+            for value in indexed(record, path):
+                assert self.found(index, path, value).count(key) == 1, "3: an index misses a record, or repeats it"
+                if isinstance(value, Decimal) or (value and self.kind(path).annotation(version) == Lower):
+                    given = float(value) if isinstance(value, Decimal) else value.upper()
+                    assert key in self.found(index, path, value, given), "3: a lookup misses a value that is converted"
+                    self.seen.add("converted")
+
+    def kind(self, path):
+        kind = self.members[names(path)[-1]].kind
+        return kind.item or kind
 
     def found(self, index, path, value, *given):
         records = self.page(index, *given or [value]).items
-        assert all(at(record, path) == value for record in records), "4: an entry leads to a record of another value"
+        assert all(value in indexed(record, path) for record in records), (
+            "4: an entry leads to a record of another value"
+        )
         return [record.id for record in records]
 
     def page(self, source, *values):
@@ -155,7 +169,7 @@ class Judge:
         before, old = self.stored(key), self.read(version, key)
         dropped = self.dropped(version, before or {}, old, record)
         try:
-            table.put(self.db, record)
+            self.store(table, record, is_new=before is None, is_readable=old is not None)
         except REFUSALS as error:
             assert self.stored(key) == before, "1: a refused put has written"
             assert dropped or self.may_refuse(version, before, old, record), f"2: a needless refusal: {error}"
@@ -165,6 +179,18 @@ class Judge:
         assert read == exactly(record, self.indexed_names), "1: a read returns something else than was put"
         assert not dropped, "2: a put has dropped a member, or given it to another item"
         self.must_have_kept(version, before or {}, old, record)
+
+    def store(self, table, record, is_new, is_readable):
+        """By any call that may do it. A batch has the record twice."""
+        dice = self.chance.random()
+        if dice < 0.3:
+            table.put_many(self.db, [record, record])
+        elif dice < 0.6 and is_new:
+            table.insert(self.db, record)
+        elif dice < 0.6 and is_readable:
+            table.update(self.db, record.id, lambda _: record)
+        else:
+            table.put(self.db, record)
 
     def changed(self, old, record):
         return [
@@ -218,7 +244,8 @@ class Judge:
     def step(self, version, key):
         dice, record = self.chance.random(), self.read(version, key)
         if dice < 0.1:
-            self.tables[version].delete(self.db, key)
+            self.tables[version].delete_many(self.db, [key, -1])
+            assert self.stored(key) is None
         elif dice < 0.4 or record is None:
             self.put(version, self.root.make(self.chance, version, id=key))
         else:
@@ -250,17 +277,29 @@ class Judge:
         plain.set(("t", "record", 0), self.chance.choice([b"\xff", b"[]", b"null", b'{"id":0}', b"{" + TEXT.encode()]))
         readable = [key for key in range(1, KEYS) if self.read(NEW, key)]
         for path, index in self.indexes[NEW].items():
-            for value in {at(record, path) for record in self.page(table).items} | {
-                None,
-                self.members[path.rpartition(".")[2]].kind.value(self.chance, NEW),
-            }:
+            for value in [None, *(self.kind(path).value(self.chance, NEW) for _ in range(2))]:
                 self.found(index, path, value)
         page = self.page(table)
         assert [record.id for record in page.items] == readable, "4: a bad record hides others"
-        assert [error.key for error in page.unreadable] == sorted(
-            {key for _, _, key in plain.keys(("t", "record"))} - {*readable}
-        )
+        keys = {key for _, _, key in plain.keys(("t", "record"))}
+        assert [error.key for error in page.unreadable] == sorted(keys - {*readable})
+        table.check(self.db, repair=True)
+        self.must_be_sound()
         assert table.delete(self.db, 0), "4: a damaged record cannot be deleted"
+
+    def must_be_sound(self):
+        """`check` names only what a page can't read, and the indexes find all other records."""
+        page = self.page(self.tables[NEW])
+        problems = [(problem.kind, problem.key) for problem in self.tables[NEW].check(self.db)]
+        assert problems == [("unreadable", error.key) for error in page.unreadable], "check differs from the reads"
+        for record in page.items:
+            self.look_up(NEW, record.id)
+
+    def must_feed_what_it_reads(self):
+        """The older version has no index, which could make a record unreadable."""
+        with self.tables[OLD].commits(self.db, skip_unreadable=True) as feed:
+            copy = [change.value for change in feed.next(timeout=60).changes if change.value is not None]
+        assert exactly(copy) == exactly(self.page(self.tables[OLD]).items), "a feed differs from the reads"
 
     def run(self):
         self.tables[OLD].prepare(self.db)
@@ -273,6 +312,8 @@ class Judge:
             key = self.chance.randrange(KEYS)
             self.step(self.chance.choice([OLD, NEW]), key)
             self.look_up(NEW, key)
+        self.must_be_sound()
+        self.must_feed_what_it_reads()
         self.damage()
 
 

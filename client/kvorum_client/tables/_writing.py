@@ -1,0 +1,148 @@
+"""The one function that writes records with their index entries, and the TTLs that it gives them."""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from typing import TYPE_CHECKING, NamedTuple
+
+from kvorum_client.tables._rows import Row
+from kvorum_client.tables._stored import pointed, pointer
+from kvorum_client.toolkit import KEY_TTL
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from kvorum_client._transactions.transaction import Transaction
+    from kvorum_client.tables._stored import Entries, Place, Spec
+
+type Holders = dict[bytes, bytes | None]
+"""The values of some entries, as a transaction has read or written them."""
+
+
+class Write(NamedTuple):
+    """The change of one record. ``key`` is packed; None is no record."""
+
+    key: bytes
+    old: Row | None
+    new: Row | None
+    ttl_s: float | None = None
+    keeps_ttl: bool = False
+    """Whether the record and the entries that stay keep their own end. ``ttl_s`` is then for new entries."""
+
+
+class _Move(NamedTuple):
+    """What a write does in one index."""
+
+    spec: Spec
+    write: Write
+    old: Entries
+    new: Entries
+
+    def contested(self) -> list[bytes]:
+        """The entries that another record may hold. Until the index is filled, an old one may be a duplicate's."""
+        entries = self.new if self.spec.filled else self.old | self.new
+        return [entry for entry, is_exclusive in entries.items() if is_exclusive]
+
+
+async def write(
+    tr: Transaction, place: Place, specs: Iterable[Spec], writes: Sequence[Write], holders: Holders
+) -> None:
+    """Write records of different keys. All free their entries first, so two of them may swap a unique value."""
+    moves = [_planned(place, spec, each) for spec in specs for each in writes]
+    contested = [move for move in moves if move.spec.unique]
+    await _read_holders(tr, contested, holders)
+    deleted = [entry for move in moves if move.old for entry in _freed(move, holders)]
+    await _forget_orphans(tr, place, contested, holders)
+    by_ttl = defaultdict[float | None, list[tuple[bytes, bytes | None]]](list)
+    for move in moves:
+        by_ttl[move.write.ttl_s] += _taken(place, move, holders)
+    _send(tr, place, writes, deleted, by_ttl)
+
+
+async def _read_holders(tr: Transaction, moves: list[_Move], holders: Holders) -> None:
+    if unread := [entry for move in moves for entry in move.contested() if entry not in holders]:
+        holders.update(zip(unread, await tr.get_many(unread), strict=True))
+
+
+def _planned(place: Place, spec: Spec, write: Write) -> _Move:
+    new = {} if write.new is None else place.entries(spec, write.key, write.new)
+    return _Move(spec, write, place.possible_entries(spec, write.key, write.old), new)
+
+
+def _freed(move: _Move, holders: Holders) -> Iterator[bytes]:
+    own = pointer(move.write.key)
+    for entry in move.old:
+        if entry not in move.new and holders.get(entry, own) == own:
+            holders[entry] = None
+            yield entry
+
+
+async def _forget_orphans(tr: Transaction, place: Place, moves: list[_Move], holders: Holders) -> None:
+    """Free the wanted entries that point to another record, which does not own them."""
+    held = [
+        (move.spec, entry, key)
+        for move in moves
+        for entry in move.new
+        if (holder := holders.get(entry)) and (key := pointed(holder)) != move.write.key
+    ]
+    records = await tr.get_many([place.records + key for _, _, key in held]) if held else []
+    for (spec, entry, key), stored in zip(held, records, strict=True):
+        if not place.owns(spec, entry, key, Row.decode(stored)):
+            holders[entry] = None
+
+
+def _taken(place: Place, move: _Move, holders: Holders) -> Iterator[tuple[bytes, bytes]]:
+    """An entry is also set if it stays, so that it ends with its record."""
+    spec, write, old, new = move
+    own = pointer(write.key)
+    for entry in new:
+        if (holder := holders.get(entry) or own) == own:
+            holders[entry] = own
+            if not (write.keeps_ttl and spec.filled and entry in old):
+                yield entry, own
+        elif spec.filled or entry not in old:  # else the duplicate is older than the index, and the filling reports it
+            raise place.duplicate(spec.fields, pointed(holder), write.key)
+
+
+def _send(
+    tr: Transaction,
+    place: Place,
+    writes: Sequence[Write],
+    deleted: list[bytes],
+    by_ttl: defaultdict[float | None, list[tuple[bytes, bytes | None]]],
+) -> None:
+    for key, _, row, ttl_s, keeps_ttl in writes:
+        if row is None:
+            deleted.append(place.records + key)
+        elif keeps_ttl:
+            tr.set(place.records + key, row.encode(), keep_ttl=True)
+        else:
+            by_ttl[ttl_s].append((place.records + key, row.encode()))
+    tr._write_all("delete", [(key, None) for key in deleted])  # noqa: SLF001 - of this package
+    for ttl_s, pairs in by_ttl.items():
+        tr._write_all("set", pairs, ttl_s=ttl_s)  # noqa: SLF001 - of this package
+
+
+async def times_left(tr: Transaction, records: list[bytes]) -> list[float | None]:
+    """The TTL that ends with each record, or None. If a record changes or ends, the commit conflicts."""
+    for key in records:
+        tr.add_read_conflict_key(key)
+    shortest, longest, _ = KEY_TTL
+    return [None if left == math.inf else min(max(left or 0, shortest), longest) for left in await tr.ttl_many(records)]
+
+
+async def with_ttls(tr: Transaction, place: Place, writes: list[Write]) -> list[Write]:
+    """Give each write the time that its record has left."""
+    left = await times_left(tr, [place.records + each.key for each in writes])
+    return [each if ttl_s is None else each._replace(ttl_s=ttl_s) for each, ttl_s in zip(writes, left, strict=True)]
+
+
+async def keeping_ttl(tr: Transaction, place: Place, write: Write) -> Write:
+    """The write with the end of the record that it replaces, which this transaction may have written itself."""
+    key = place.records + write.key
+    if tr.written(key)[0]:
+        for step in reversed(tr.scopes.log_of(tr.given).operations):
+            if step.key == key and step.type == "set":
+                return write._replace(ttl_s=step.ttl_ms and step.ttl_ms / 1000)
+    return (await with_ttls(tr, place, [write._replace(keeps_ttl=True)]))[0]
