@@ -36,6 +36,15 @@ def _refusals() -> Iterator[None]:
         raise KvorumError(str(problem)) from problem
 
 
+def _explained(key: bytes, value: bytes) -> str | None:
+    """The record and the values of an entry in a table's index, on one line. None for any other key."""
+    if not value.startswith(b'"'):  # spares most commands the import
+        return None
+    from kvorum_client.tables._legible import entry_of
+
+    return str(entry) if (entry := entry_of(key, value)) else None
+
+
 class ProgramKeys(Keys):
     """Keys are tuples below the path of the URL. Values are decoded one by one, so that a bad one ends no list."""
 
@@ -58,6 +67,8 @@ class ProgramKeys(Keys):
         """Whether values are typed and shown as JSON."""
         self._ends_line = self._as_json or (self._values == "str" and sys.stdout.isatty())
         """Other values have no quotes, so a line break after them would become part of a copy."""
+        self._explains = sys.stdout.isatty() and not target.json
+        """Whether index entries get a comment. Programs get them as they are stored."""
 
     @asynccontextmanager
     async def database(self, consistency: str | None = None, *, lasts: bool = False) -> AsyncIterator[AsyncDatabase]:
@@ -118,6 +129,8 @@ class ProgramKeys(Keys):
 
     def decode(self, key: Key, stored: bytes) -> dict[str, Any]:
         """``value``; or ``error``, which is told on stderr too, and makes the command end with exit code 1."""
+        if self._explains and (comment := _explained(self.pack(key), stored)):
+            return {"value": stored, "text": stored + f"  # {comment}".encode()}
         try:
             value = self._codec.decode(stored)
         except ValueError as problem:
@@ -132,7 +145,10 @@ class ProgramKeys(Keys):
 
     def line(self, key: Key, fields: dict[str, Any]) -> bytes:
         """A key, and its value if there is one to show."""
-        return show_key(key).encode() + (b"\t" + self._text(fields["value"]) if "value" in fields else b"")
+        return show_key(key).encode() + (b"\t" + self._shown_value(fields) if "value" in fields else b"")
+
+    def _shown_value(self, fields: dict[str, Any]) -> bytes:
+        return fields.get("text") or self._text(fields["value"])
 
     def _text(self, value: Any) -> bytes:
         if not self._as_json:
@@ -162,7 +178,7 @@ class ProgramKeys(Keys):
         if self.target.json:
             print_json(self.document(key, value=value) | {"found": value is not None} | ends)
         elif value is not None:
-            write_bytes(self._text(value) + (b"\n" if self._ends_line else b""))
+            write_bytes(self._shown_value(fields) + (b"\n" if self._ends_line else b""))
         else:
             note("no such key")
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import caches, coordination, edits, history, keys, schedules, search, space, tasks, top
+from kvorum.console import caches, coordination, edits, history, keys, schedules, search, space, tables, tasks, top
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -45,6 +45,7 @@ READS: Final[dict[str, Answer]] = {
     "keys": keys.page,
     "search": search.search,
     "key": keys.key,
+    "table": tables.page,
     "count": keys.count,
     "size": keys.size,
     "space": space.measure,

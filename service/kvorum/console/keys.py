@@ -5,7 +5,8 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.console import tree, values
+from kvorum.console import table_marks, tree, values
+from kvorum_client.tables._legible import entry_of
 from kvorum_idl.values import is_counter
 
 if TYPE_CHECKING:
@@ -39,13 +40,17 @@ async def rows(question: Question, paths: Sequence[list[dict[str, Any]]]) -> lis
     """Each path, with a preview if it leads to a key."""
     keys = [path[-1]["key"] for path in paths if "key" in path[-1]]
     described = zip(keys, await question.inspector.describe([*map(bytes.fromhex, keys)]), strict=False)
-    details = {
-        key: values.preview(found.value, question.cbor) | lifetime(found) for key, found in described if found.found
-    }
-    return [{"path": path, **details.get(path[-1].get("key"), {})} for path in paths]
+    present = {key: found for key, found in described if found.found}
+    details = {key: values.preview(found.value, question.cbor) | lifetime(found) for key, found in present.items()}
+    ids = [path[-1].get("key", path[-1].get("folder", "")) for path in paths]
+    marks = await table_marks.of_rows(question, ids, present)
+    return [
+        {"path": path, **details.get(name, {}), **marks.get(name, {})} for path, name in zip(paths, ids, strict=True)
+    ]
 
 
-def _home(question: Question) -> str:
+def home_of(question: Question) -> str:
+    """The name of the subspace to which the console is confined."""
     return "/".join(step["name"] for step in tree.path_of_folder(question.home, tree.Folder(b"")))
 
 
@@ -56,9 +61,10 @@ async def page(question: Question) -> dict[str, Any]:
     found = await tree.children(question.inspector, folder, spans, version, PAGE_ROWS + 1)
     return {
         "version": version,
-        "home": _home(question),
+        "home": home_of(question),
         "cbor": question.cbor is not None,
         "path": tree.path_of_folder(folder, question.home),
+        "table": await table_marks.owner(question, folder.prefix + table_marks.DEFINITION),
         "rows": await rows(question, [[step.shown()] for step in found[:PAGE_ROWS]]),
         "next": found[PAGE_ROWS - 1].end.hex() if len(found) > PAGE_ROWS else None,
     }
@@ -69,11 +75,14 @@ async def key(question: Question) -> dict[str, Any]:
     wanted, version = question.key(), await question.version()
     value = await question.inspector.value(wanted, version)
     found, end = await with_end(question)
+    table, entry = await table_marks.owner(question, wanted), entry_of(wanted, value or b"")
     return {
         "version": version,
-        "home": _home(question),
+        "home": home_of(question),
         "path": tree.path(wanted, question.home),
         "value": None if value is None else values.shown(value, question.cbor),
+        "table": table,
+        "entry": table and entry and {"record": entry.record.hex(), "text": str(entry)},
         **lifetime(found),
         "seen": {"lease": found.lease_id, "counter": value is not None and is_counter(value), **end},
     }

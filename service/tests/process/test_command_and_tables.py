@@ -1,5 +1,9 @@
-"""`kvorum set` and `kvorum delete` leave a table's indexes exact."""
+"""`kvorum set` and `kvorum delete` leave a table's indexes exact, and `get` and `range` explain their entries."""
 
+import json
+import os
+import subprocess
+import sys
 from dataclasses import dataclass
 
 import pytest
@@ -129,3 +133,27 @@ def test_other_keys_are_written(db, run, words):
     """They are only named like those of a table, or lie beside one."""
     db.set(("song", "definition"), {"format": 1})
     assert (run(*words).exit_code, by_customer.page(db).items) == (0, ORDERS)
+
+
+def on_a_terminal(node, *words):
+    screen, terminal = os.openpty()
+    with os.fdopen(screen, "rb", buffering=0) as shown, os.fdopen(terminal, "wb") as output:
+        url = f"kvorum://{node}/shop?timeout=120"
+        subprocess.run([sys.executable, "-m", "kvorum", *words, "--url", url], stdout=output, check=True)
+        output.write(b"\0")
+        output.flush()
+        return b"".join(iter(lambda: shown.read(1), b"\0")).decode()
+
+
+@pytest.mark.slow
+def test_entry_is_explained_only_to_people(node, db, run):
+    """Programs get what is stored. A value can't steer the terminal."""
+    orders.put(db, Order(3, "A-3", "\x1b[2J\x9b"))
+    entry = "('order', 'unique', 'number', 'A-1')"
+    assert on_a_terminal(node, "get", entry) == '"1501"  # record 1: number="A-1"\r\n'
+    lines = on_a_terminal(node, "range", "--prefix", "order").splitlines()
+    assert lines[1].endswith(r'"1503"  # record 3: customer="\u001b[2J\u009b"')
+    assert lines[2] == """('order', 'index', 'customer', 'ana', 1)\t"1501"  # record 1: customer="ana\""""
+    assert sum("#" in line for line in lines) == 6
+    assert json.loads(on_a_terminal(node, "get", entry, "-o", "json"))["value"] == "1501"
+    assert (run("get", entry).stdout, "#" in run("range").stdout) == ('"1501"\n', False)

@@ -44,7 +44,9 @@ async def test_values_tell_a_table_from_keys_that_are_named_like_one(make_cluste
         for words in (("set", "(2,)", "{}"), ("delete", "--prefix", "(1,)"), ("import", str(lines))):
             assert await exit_code(ana, "order/record", *words) == await exit_code(bo, "order/record", *words) == 1
         shown = await page.ask("key", key=key("order", "record", 1))
-        assert shown["writable"] == "none"
+        assert (shown["writable"], shown["table"]["name"]) == ("none", "order")
+        assert await page.code("table", folder=folder("order")) == "denied"
+        assert [row.get("is_table") for row in (await page.ask("keys"))["rows"]] == [None, None]
         assert await page.code("delete", key=key("order", "record", 1), tag=shown["value"]["tag"]) == "invalid"
         assert await page.code("clear", folder=folder("order", "index")) == "invalid"
         assert (await by_customer.page(db)).items == (await orders.page(db)).items == [Order(1, "ana")]

@@ -12,6 +12,7 @@ import { runbooksView } from "./runbooks.js";
 import { ask, repeat, resource, setToken, state } from "./state.js";
 import { schedulesView } from "./schedules.js";
 import { spaceView } from "./space.js";
+import { tableView } from "./table.js";
 import { jobView, jobsView, tasksView, workersView } from "./tasks.js";
 import { topView } from "./top.js";
 
@@ -21,6 +22,7 @@ const VIEWS = [
   ["top", "Top", "top", topView],
   ["keys", "Keys", "keys", keysView],
   ["key", "Key", "keys", keyView],
+  ["table", "Table", "keys", tableView],
   ["locks", "Locks", "locks", locksView],
   ["leases", "Leases", "leases", leasesView],
   ["tasks", "Tasks", "tasks", tasksView],

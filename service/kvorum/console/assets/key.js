@@ -2,8 +2,8 @@
 
 import { h } from "./dom.js";
 import { editorCard, openEditor } from "./editor.js";
-import { EVENT_TONES, breadcrumbs } from "./keys.js";
-import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, loaded, names, preview, table } from "./parts.js";
+import { EVENT_TONES, breadcrumbs, tableNote } from "./keys.js";
+import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, link, loaded, names, preview, table } from "./parts.js";
 import { ask, follow, notify, resource, state, write } from "./state.js";
 import { fate, keeps, timeLeft, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, valueBox } from "./value.js";
@@ -23,7 +23,12 @@ export function keyView({ key, family }, signal) {
     return found;
   });
   follow(signal, page.key, which);
-  const draw = (data) => [breadcrumbs(data, family), h("div.split.even", valueCard(page, data), historyCard(page, data))];
+  const draw = (data) => [
+    breadcrumbs(data, family),
+    tableNote(data.table),
+    data.entry && h("p.entry-of", "Index entry of ", h("a", { href: link("key", { key: data.entry.record }) }, h("bdi.mono", data.entry.text))),
+    h("div.split.even", valueCard(page, data), historyCard(page, data)),
+  ];
   const tools = () => page.key.data?.value && [
     action("Change TTL", () => expire(page)),
     action("Delete key", () => remove(page), { class: "danger" }),

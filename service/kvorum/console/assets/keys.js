@@ -2,8 +2,8 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview,
-  submitOnCtrlEnter, table, visit,
+  action, badge, banner, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager,
+  preview, submitOnCtrlEnter, table, visit,
 } from "./parts.js";
 import { ask, follow, loadUntil, notify, resource, state, write } from "./state.js";
 import { TTL_INPUT } from "./ttl.js";
@@ -21,6 +21,11 @@ export function breadcrumbs({ home, path }, family) {
   return h("ol.breadcrumbs", { "aria-label": "Place" }, steps.map((step, place) =>
     h("li", h("a", { href: linkTo(step, family), "aria-current": place === path.length ? "location" : null }, names([step])))));
 }
+
+/** Says that keys belong to a table, and why they can't be edited. */
+export const tableNote = (table) =>
+  table && banner("info", "This belongs to the table ", table.folder ? h("a", { href: link("table", { folder: table.folder }) }, h("bdi", table.name)) : h("bdi", table.name),
+    ". The console doesn't edit a table, because its indexes would not follow. Change records in a program; ", h("code", "kvorum delete"), " can delete one.");
 
 export function keysView(fields, signal) {
   const { folder, family, text, from } = fields;
@@ -53,16 +58,18 @@ export function keysView(fields, signal) {
   }
   const draw = (data) => [
     h("div.toolbar", breadcrumbs(data, family), searchForm(fields, !folder)),
+    tableNote(data.table),
     h("div.split", { class: text && "single" },
       card(null, null, rows(page, fields, changes, sizes), pager("keys", fields, data.rows.length > 0 && data.next, text && "Search on")),
       !text && feed(changes, family, page.error)),
   ];
   const tools = () => page.data && [
+    page.data.table?.folder && h("a.button", { href: link("table", { folder: page.data.table.folder }) }, "Show records"),
     folder?.[0] === "t" && h("a.button", { href: link("queues", { folder }) }, "Queues in here"),
     folder && !family && h("a.button", { href: link("space", { folder }) }, "Space in here"),
     subspaces().length > 0 && button(isMeasuring ? "Measuring…" : "Measure sizes", measure, { disabled: isMeasuring }),
     action("New key", () => create(fields, page.data), { class: "primary" }),
-    !text && page.data.path.length > 0 && page.data.writable === "all" && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
+    !text && page.data.path.length > 0 && page.data.writable === "all" && action("Delete subspace", () => clear(fields, page.data), { class: "danger" }),
   ];
   return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
 }
@@ -107,12 +114,17 @@ function rows(page, { family, text, from }, changes, sizes) {
       cells: [
         h("a.entry", { href: linkTo(step, family) }, icon(step.key ? "keys" : "folder"), names(each.path),
           !step.key && h("span.unseen", " (subspace)")),
-        preview(each), lifetime(each, page),
+        summary(each, step), lifetime(each, page),
         sizes.has(id) ? bytes(sizes.get(id).bytes) + (sizes.get(id).next ? "+" : "") : each.size !== undefined && bytes(each.size),
       ],
     };
   };
   return [table(["Name.title.name", "Value.wide", "Expires", "Size.num"], found.map(row)), text && h("p.muted.foot", scope)];
+}
+
+function summary(row, { folder }) {
+  if (row.is_table) return h("a", { href: link("table", { folder }) }, "Table");
+  return row.record ? h("a", { href: link("key", { key: row.record }) }, preview(row)) : preview(row);
 }
 
 function feed(changes, family, error) {
@@ -168,19 +180,20 @@ function create({ folder, family }, { home, path, cbor }) {
   });
 }
 
-async function clear({ folder, family }, path) {
+async function clear({ folder, family }, { path, table }) {
   notify("Counting the keys…");
   const found = await ask("count", { folder, family }).catch((error) => notify(error.text));
   if (!found) return;
   notify("");
   const many = found.more ? `more than ${count(found.count)} keys` : counted(found.count, "key");
   const content = [
+    table && banner("warning", "This subspace is a table. Its records, its indexes and its definition will be deleted. Programs can't use it until they call prepare again."),
     h("p", names(path), " has ", h("strong", many), ". All keys will be deleted, including keys that are written before you confirm."),
     field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
   ];
-  return confirm("Delete this subspace?", `Delete ${many}`, content, async () => {
+  return confirm(table ? "Delete this table?" : "Delete this subspace?", `Delete ${many}`, content, async () => {
     await write("clear", { folder, family });
     location.hash = link("keys", { folder: path.at(-2)?.folder, family });
-    return "The subspace was deleted.";
+    return `The ${table ? "table" : "subspace"} was deleted.`;
   });
 }

@@ -69,9 +69,9 @@ export const heading = (title, text, ...tools) =>
 export const card = (title, tools, ...content) =>
   h("section.card", title && h("div.card-head", h("h2", title), h("div.tools", tools)), content);
 
-/** Columns are "Title" or "Title.class". On a narrow screen, each row becomes a block with the titles as labels. */
+/** Columns are "Title", "Title.class", or [a user's text]. On a narrow screen, each row becomes a block with the titles as labels. */
 export function table(columns, rows) {
-  const split = columns.map((column) => column.split("."));
+  const split = columns.map((column) => (Array.isArray(column) ? column : column.split(".")));
   const cell = (content, place) =>
     h("td", { class: split[place].slice(1).join(" "), "data-label": split[place][0] }, content);
   return h("table",

@@ -1,12 +1,18 @@
-"""The console leaves the keys of a table to that table."""
+"""The console shows a table, and leaves the changes of its keys to that table."""
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+import math
+from dataclasses import dataclass, make_dataclass
+from datetime import UTC, date, datetime, timedelta, timezone
+from decimal import Decimal
+from typing import Any
+from uuid import UUID
 
 import pytest
 
 import kvorum
+from kvorum.core.limits import KEY_BYTES_MAX
 from tests.process.console_page import NEW, folder, key
 from tests.unit.console.conftest import console
 
@@ -75,3 +81,127 @@ async def test_keys_that_are_only_named_like_those_of_a_table_can_be_changed(pag
     shown = await page.ask("key", key=key("song", "record", 1))
     assert shown["writable"] == "all"
     await page.ask("expire", key=key("song", "record", 1), tag=shown["value"]["tag"], ttl_s=600)
+
+
+ORDER = folder("shop", "order")
+VALUES = [
+    (int, [-(2**70), -10, 0, 7, 1200, 2**63 + 1, 10**60 + 1]),
+    (float, [-math.inf, -0.1, 5e-324, 0.1, 2.5, 1e300, math.inf, math.nan]),
+    (Decimal, [Decimal("-9.99"), Decimal("1E-30"), Decimal("0.1"), Decimal("100.00"), Decimal("1E+50")]),
+    (str | None, [None, "", " a", '"a"', "17", "a", "a\0b", "null", "é\n"]),
+    (bytes, [b"", b"a", b"\xff'"]),
+    (bool, [False, True]),
+    (UUID, [UUID(int=1), UUID(int=2**127)]),
+    (datetime, [datetime(1960, 1, 1, tzinfo=UTC), datetime(2030, 5, 1, 12, 0, 0, 1, timezone(timedelta(hours=2)))]),
+    (date, [date.min, date(2030, 5, 1)]),
+    (timedelta, [timedelta(microseconds=-1), timedelta(0), timedelta(days=400, minutes=90, seconds=0.5)]),
+    (int | str, ["17", "a", 17]),
+    (Any, ["true", 0.5, True]),
+]
+
+
+async def listed(page, *texts, index=(), **more):
+    """The cells of the records that are found."""
+    typed = {f"v{number}": text for number, text in enumerate(texts)}
+    return [row["cells"] for row in (await page.ask("table", folder=ORDER, index=key(*index), **typed, **more))["rows"]]
+
+
+@pytest.mark.parametrize(("kind", "values"), VALUES, ids=[str(kind) for kind, _ in VALUES])
+async def test_record_is_found_by_the_value_that_is_shown(page, db, kind, values) -> None:
+    """Both as the index shows it, and as it is copied from the record."""
+    record = make_dataclass("Record", [("id", int), ("value", kind)])
+    table, index = kvorum.AsyncTable("order", record, key="id"), ("index", "value")
+    table.index("value")
+    await table.prepare(db / "shop")
+    for number, value in enumerate(values):
+        await table.put(db / "shop", record(number, value))
+
+    rows = await listed(page, index=index)
+    assert [number for number, _ in rows] == [*map(str, range(len(values)))]
+    for (number, shown), (_, stored) in zip(rows, await listed(page), strict=True):
+        for text in {shown} if "$bytes" in stored else {shown, stored}:
+            assert await listed(page, text, index=index) == [[number, shown]], text
+
+
+@pytest.mark.parametrize("keys", [[1, 10], ["1", "10"], [UUID(int=1), UUID(int=2)]], ids=str)
+async def test_record_is_found_by_its_key(page, db, keys) -> None:
+    """Text needs no quotes, even if it looks like a number."""
+    record = make_dataclass("Record", [("id", type(keys[0]))])
+    table = kvorum.AsyncTable("order", record, key="id")
+    await table.prepare(db / "shop")
+    for each in keys:
+        await table.put(db / "shop", record(each))
+    (row,) = (await page.ask("table", folder=ORDER, v0=str(keys[0])))["rows"]
+    assert row["key"] == key("shop", "order", "record", keys[0])
+
+
+async def test_lookup_that_cannot_be_made_is_refused(page, db, orders) -> None:
+    """It does not pass for one that has found nothing."""
+    orders.index("number", "id")
+    await orders.prepare(db / "shop")
+    await db.set(("plain", "definition"), 1)
+    both = key("index", "number,id")
+    for arguments, text in [
+        ({"v0": "one"}, "id: 'one' is no number"),
+        ({"index": both, "v1": "1"}, "sorts by number first"),
+        ({"index": both, "v0": "a" * 1000}, "may take 1,000 bytes"),
+        ({"index": both, "v0": '"\\ud800"'}, "number: "),
+        ({"index": key("index", "gone")}, "no such index"),
+        ({"folder": folder("plain")}, "no such table"),
+        ({"folder": ""}, "no such table"),
+    ]:
+        assert text in (await page.answer("table", **{"folder": ORDER} | arguments))["error"]["text"]
+    assert await listed(page, "A-1", "1", index=("index", "number,id")) == [["1", '"A-1"']]
+    assert await page.code("table", folder=ORDER, **{"from": "ff"}) is None
+
+
+async def test_damage_hides_no_other_record(page, db, orders) -> None:
+    """An entry whose record is missing, or has other values, finds nothing."""
+    plain = (db / "shop" / "order").with_codec("bytes")
+    await orders.put(db / "shop", Order(2, "A-2"))
+    await plain.set(("record", 2), b"\xff")
+    for number, pointer in (("B", b'"1501"'), ("C", b'"1509"'), ("D", b"?")):
+        await plain.set(("unique", "number", number), pointer)
+    for index in ("", key("unique", "number")):
+        rows = (await page.ask("table", folder=ORDER, index=index))["rows"]
+        assert [(row["cells"][0], row["damaged"]) for row in rows] == [("1", False), ("2", True)]
+
+
+@pytest.mark.slow
+async def test_page_of_large_records_ends_with_the_reply(page, db, orders) -> None:
+    """The next page goes on there, and no cell is long."""
+    record = make_dataclass("Record", [("id", int), ("number", str), ("text", str)])
+    table = kvorum.AsyncTable("order", record, key="id")
+    for number in range(1, 13):
+        await table.put(db / "shop", record(number, f"A-{number:02}", "x" * 1_000_000))
+    for index in ("", key("unique", "number")):
+        first = await page.ask("table", folder=ORDER, index=index)
+        second = await page.ask("table", folder=ORDER, index=index, **{"from": first["next"]})
+        assert [row["cells"][0] for row in first["rows"] + second["rows"]] == [*map(str, range(1, 13))]
+        assert (second["next"], len(str(first)) < 10_000) == (None, True)
+
+
+async def test_only_a_definition_makes_tables_and_entries(page, db, orders) -> None:
+    """In a listing, in a search and on a key's page."""
+    await db.set(("shop", "song", "unique", "number", "A-1"), "1501")
+    assert [row.get("is_table") for row in (await page.ask("keys", folder=folder("shop")))["rows"]] == [True, None]
+    entry, other = [row for row in (await page.ask("search", text="A-1"))["rows"] if "preview" in row]
+    assert (entry["preview"], entry["record"]) == ('record 1: number="A-1"', key("shop", "order", "record", 1))
+    assert (other["preview"], "record" in other) == ('"1501"', False)
+    shown = await page.ask("key", key=other["path"][-1]["key"])
+    assert shown["table"] is shown["entry"] is None
+
+
+async def test_url_that_ends_inside_the_table_shows_no_more_of_it(url, orders) -> None:
+    """It names the table, and offers no view of it."""
+    async with console(url, "shop", "order", "unique") as page:
+        assert (await page.ask("keys"))["table"] == {"name": "order", "folder": None}
+        assert await page.code("table", folder=ORDER) == await page.code("table") == "invalid"
+
+
+async def test_subspace_whose_name_leaves_no_room_for_a_definition_is_listed(page, db) -> None:
+    """The look for a table must not fail there."""
+    name = "n" * (KEY_BYTES_MAX - 4)
+    await db.set((name, 1), 1)
+    for where in ("", folder(name)):
+        assert len((await page.ask("keys", folder=where))["rows"]) == 1

@@ -1,0 +1,57 @@
+"""What the views of keys say about tables: which subspaces are tables, and to which records entries point."""
+
+from __future__ import annotations
+
+import contextlib
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum.admin.table_guard import alone, table_cut_by
+from kvorum.console import tree
+from kvorum.console.values import PREVIEW_BYTES
+from kvorum_client import InvalidRequestError, PermissionDeniedError
+from kvorum_client._transactions.overlay import DEFAULT_FAMILY
+from kvorum_client.tables._legible import entry_of
+from kvorum_client.tables._stored import is_definition
+from kvorum_client.tuples import pack
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from kvorum.console.question import Question
+
+DEFINITION: Final = pack(("definition",))
+_NO_DEFINITION: Final = PermissionDeniedError, InvalidRequestError
+"""The user may not read it, or its key would be too long."""
+
+
+async def owner(question: Question, key: bytes) -> dict[str, Any] | None:
+    """The table that owns a key. It has no folder if the console's URL ends inside it."""
+    with contextlib.suppress(*_NO_DEFINITION):
+        if table := await table_cut_by(question.client, alone(key), question.family):
+            folder = tree.Folder(table).id if table.startswith(question.home.prefix) else None
+            return {"name": tree.path(table, tree.Folder(b""))[-1]["name"], "folder": folder}
+    return None
+
+
+async def of_rows(question: Question, ids: Sequence[str], present: Mapping[str, Any]) -> dict[str, Any]:
+    """More fields for the rows of folders and keys, by id. ``present`` has the keys' structs ``Found``."""
+    marks: dict[str, tuple[bytes, dict[str, Any]]] = {
+        name: (tree.Folder.of(name).prefix, {"is_table": True}) for name in ids if name.startswith("t")
+    }
+    for key, found in present.items():
+        if entry := entry_of(bytes.fromhex(key), found.value):
+            marks[key] = entry.table, {"record": entry.record.hex(), "preview": str(entry)[:PREVIEW_BYTES]}
+    tables = await _tables_among(question, {table for table, _ in marks.values()})
+    return {name: fields for name, (table, fields) in marks.items() if table in tables}
+
+
+async def _tables_among(question: Question, prefixes: set[bytes]) -> set[bytes]:
+    """Those that begin a table which the user may see."""
+    if not prefixes or question.family not in {None, DEFAULT_FAMILY}:
+        return set()
+    spans = await question.spans(question.home.span, None)
+    keys = [prefix + DEFINITION for prefix in prefixes if tree.within(spans, *alone(prefix + DEFINITION))]
+    with contextlib.suppress(*_NO_DEFINITION):
+        described = zip(keys, await question.inspector.describe(keys), strict=False)
+        return {key.removesuffix(DEFINITION) for key, found in described if found.found and is_definition(found.value)}
+    return set()

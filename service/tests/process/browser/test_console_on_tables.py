@@ -1,0 +1,123 @@
+"""The view of a table in Chromium."""
+
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from decimal import Decimal
+from uuid import UUID
+
+import pytest
+
+import kvorum
+from tests.process.browser.tab import expect
+
+MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
+LARGE = 2**63 + 1
+
+
+@dataclass
+class Address:
+    city: str
+
+
+@dataclass
+class Order:
+    id: int
+    customer: str
+    at: datetime
+    total: Decimal
+    token: UUID
+    address: Address
+    note: str = ""
+
+
+def order(number, customer):
+    at = datetime(2030, 5, 1, tzinfo=UTC) + timedelta(hours=number % 100)
+    return Order(number, customer, at, Decimal("9.50") + number % 100, UUID(int=number), Address("Oslo"))
+
+
+@pytest.fixture
+def shop(root):
+    orders, db = kvorum.Table("order", Order, key="id"), root / "shop"
+    orders.index("customer", "at"), orders.index("total"), orders.index("address.city")
+    orders.index("token", unique=True)
+    orders.prepare(db)
+    db.run(lambda tr: [orders.put(tr, order(number, "bo" if number % 20 else "ana")) for number in range(2, 54)])
+    orders.put(db, order(1, MARKUP), ttl=3600)
+    orders.put(db, order(LARGE, "cy"))
+    yield db
+    db.clear()
+
+
+def find(tab, **values):
+    for name, text in values.items():
+        tab.page.get_by_label(name, exact=True).fill(text)
+    tab.button("Find").click()
+
+
+def lists(tab, *keys):
+    expect(tab.rows.get_by_role("link")).to_have_text([*map(str, keys)])
+
+
+@pytest.mark.extended
+def test_reader_lists_and_finds_records(visitor, shop):
+    """By key, text, time, number and UUID; the view is accessible and fits, and values stay text."""
+    visitor.log_in("reader")
+    visitor.browse("shop")
+    visitor.follow("Table")
+    lists(visitor, *range(1, 51))
+    expect(visitor.rows.first).to_contain_text(MARKUP[:60])
+    expect(visitor.page.locator("#planted, main img")).to_have_count(0)
+    visitor.inspect("table")
+    visitor.follow("Next page")
+    lists(visitor, 51, 52, 53, LARGE)
+    find(visitor, id="seven")
+    visitor.shows("id: 'seven' is no number")
+    find(visitor, id=str(LARGE))
+    lists(visitor, LARGE)
+
+    visitor.follow("By customer, at")
+    find(visitor, customer="ana")
+    lists(visitor, 20, 40)
+    visitor.inspect("table-index")
+    find(visitor, at="2030-05-01 22:00+02:00")
+    lists(visitor, 20)
+    visitor.follow("By total")
+    find(visitor, total="16.5")
+    lists(visitor, 7)
+    visitor.follow("By address.city")
+    expect(visitor.rows.first.locator('[data-label="address.city"]')).to_have_text('"Oslo"')
+    visitor.follow("By token (unique)")
+    find(visitor, token=str(UUID(int=8)))
+    lists(visitor, 8)
+    visitor.follow("8")
+    expect(visitor.value).to_contain_text('"total": "17.50"')
+
+
+@pytest.mark.extended
+def test_stored_keys_say_that_they_are_a_table(ops, shop):
+    """An entry leads to its record, which says why it has no editor. So does the question before a delete."""
+    ops.browse("shop", "order", "unique", "token")
+    ops.follow(f"record 2: token={UUID(int=2)}")
+    expect(ops.value).to_contain_text('"id": 2')
+    ops.shows("its indexes would not follow")
+    expect(ops.page.get_by_role("switch")).to_have_count(0)
+    ops.inspect("table-record")
+
+    ops.browse("shop", "order", "unique", "token")
+    expect(ops.rows).to_have_count(50)
+    ops.inspect("table-entries")
+    ops.follow(str(UUID(int=3)))
+    ops.shows("Index entry of record 3")
+    ops.inspect("table-entry")
+    ops.follow(f"record 3: token={UUID(int=3)}")
+    expect(ops.value).to_contain_text('"id": 3')
+
+    ops.browse("shop", "order")
+    ops.allow_edits()
+    ops.button("Delete subspace").click()
+    expect(ops.dialog).to_contain_text("This subspace is a table")
+    ops.inspect("table-delete")
+    ops.field("Type delete to confirm").fill("delete")
+    ops.dialog.get_by_role("button", name="Delete").click()
+    ops.shows("The table was deleted")
+    assert shop.count() == 0
