@@ -205,3 +205,15 @@ async def test_subspace_whose_name_leaves_no_room_for_a_definition_is_listed(pag
     await db.set((name, 1), 1)
     for where in ("", folder(name)):
         assert len((await page.ask("keys", folder=where))["rows"]) == 1
+
+
+async def test_record_is_found_by_an_item_of_its_list(page, db) -> None:
+    """The index has a row for each distinct item."""
+    record = make_dataclass("Record", [("id", int), ("sizes", list[int])])
+    table, index = kvorum.AsyncTable("order", record, key="id"), ("index", "sizes[]")
+    table.index("sizes[]")
+    await table.prepare(db / "shop")
+    for each in (record(1, [7, 10, 7]), record(2, [10]), record(3, [])):
+        await table.put(db / "shop", each)
+    assert [cells[:2] for cells in await listed(page, index=index)] == [["1", "7"], ["1", "10"], ["2", "10"]]
+    assert await listed(page, "7", index=index) == [["1", "7", "[7, 10, 7]"]]
