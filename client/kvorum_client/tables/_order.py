@@ -46,7 +46,10 @@ _FROM_NINE: Final = str.maketrans("0123456789", "9876543210")
 
 def kind_of(cls: type) -> int | None:
     """The position of a type in `KINDS`, or None."""
-    return next((number for number, kind in enumerate(KINDS) if issubclass(cls, kind)), None)
+    for number, kind in enumerate(KINDS):
+        if issubclass(cls, kind):
+            return number
+    return None
 
 
 def from_text(text: str, type_name: str) -> object:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kvorum_client.tables._checks import Checks
     from kvorum_client.tables._stored import Place, Spec
 
-_KEYS: Final = (str, int, UUID)
+KEY_TYPES: Final = (str, int, UUID)
 
 type Found = tuple[bytes, bytes, bytes | None]
 """The entry that has led to a record, the record's packed key, and its stored value."""
@@ -64,7 +64,7 @@ class Reading[R]:
     def record(self, key: bytes, stored: bytes) -> R:
         """The record under a packed key. An update of one with another key would overwrite that other record."""
         record = self._checks.record(stored)
-        if not isinstance(own := getattr(record, self._place.key_field), _KEYS) or pack((own,)) != key:
+        if not isinstance(own := getattr(record, self._place.key_field), KEY_TYPES) or pack((own,)) != key:
             msg = f"its field {self._place.key_field!r} is read as another key. Delete it, and put it under that key"
             raise ValueError(msg)
         return record

@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import functools
 from typing import TYPE_CHECKING, Any
-from uuid import UUID
 
 from pydantic import VERSION
 
@@ -14,7 +13,7 @@ from kvorum_client.tables._columns import Columns
 from kvorum_client.tables._json import shown
 from kvorum_client.tables._lookups import Lookup
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, kind_of
-from kvorum_client.tables._reading import Reading
+from kvorum_client.tables._reading import KEY_TYPES, Reading
 from kvorum_client.tables._rows import DAMAGED, ITEMS, Row, names_of
 from kvorum_client.tables._shape import Shape
 from kvorum_client.tables._stored import Spec
@@ -36,9 +35,11 @@ class Records[R]:
     def __init__(self, cls: type[R], key: str) -> None:
         self.shape, self.key = Shape(cls), key
         self._keys = Lookup(self.shape, key)
-        if names_of(key) != (key,) or not self._keys.kinds <= {None, *map(kind_of, (str, int, UUID))}:
+        if names_of(key) != (key,) or not self._keys.kinds <= {None, *map(kind_of, KEY_TYPES)}:
             msg = f"the key must be a field of the record itself that holds a str, an int or a UUID; {key!r} is not"
             raise TypeError(msg)
+        self._key_types: set[type] = set()
+        """Those that have proved to suit the field."""
         self.specs: dict[bytes, Spec] = {}
         self._checks: dict[frozenset[str], Checks[R]] = {}
 
@@ -55,10 +56,12 @@ class Records[R]:
 
     def packed(self, key: object) -> bytes:
         """The key of a record as it is stored."""
-        if not isinstance(key, str | int | UUID) or isinstance(key, bool):
+        if not isinstance(key, KEY_TYPES) or isinstance(key, bool):
             msg = f"the key of a record is a str, an int or a UUID, not {type(key).__name__}"
             raise TypeError(msg)
-        self._keys.bound(key)
+        if type(key) not in self._key_types:
+            self._keys.bound(key)
+            self._key_types.add(type(key))
         if len(packed := pack((key,))) > SORT_KEY_BYTES_MAX:
             msg = f"the key of a record may take {SORT_KEY_BYTES_MAX:,} bytes, not {len(packed):,}"
             raise ValueError(msg)

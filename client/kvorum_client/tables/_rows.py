@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import functools
 import json
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._order import from_text, sort_key
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 ABSENT: Final = object()
 DAMAGED: Final = "it is damaged, or was not written through its table. Replace it with put, or delete it"
@@ -28,10 +31,10 @@ class Row(NamedTuple):
     """By path, the sort keys in hex that the JSON doesn't tell. Empty for a value that no index takes."""
 
     @classmethod
-    def decode(cls, stored: bytes | None) -> Row | None:
+    def decode(cls, stored: bytes | None, parse: Callable[[bytes], Any] = json.loads) -> Row | None:
         """Read what `encode` wrote. None if there is no record, or if it is no JSON object."""
         try:
-            fields = None if stored is None else json.loads(stored)
+            fields = None if stored is None else parse(stored)
         except (ValueError, RecursionError) as error:
             pass_on(error)
             return None
@@ -74,6 +77,11 @@ class Row(NamedTuple):
             msg = f"an indexed list may have {ITEMS_MAX:,} different values, not {len(keys):,}"
             raise ValueError(msg)
         return keys
+
+    def stored_type(self, path: str) -> tuple[type, str]:
+        """What tells the type that a field's writer had: that of its JSON, and how its sort key begins."""
+        key = str(self.sort.get(path, ""))
+        return type(self.at(path)), key[:6] if key.startswith("05") else key[:2]
 
     def sorts_as(self, path: str, value: object) -> bool:
         """Whether a field's JSON is this very value, and tells its sort key."""

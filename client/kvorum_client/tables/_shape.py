@@ -7,6 +7,7 @@ import json
 from typing import TYPE_CHECKING, Any, Final, Literal
 
 from pydantic import TypeAdapter, ValidationError
+from pydantic_core import from_json
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._json import BYTES_BEGIN, shown, sort_keys, to_text, with_bytes
@@ -55,6 +56,11 @@ class Shape[R]:
             )
             raise TypeError(msg)
         return again, Row(fields, dict(sort_keys(again, fields, "")))
+
+    @staticmethod
+    def decode(stored: bytes | None) -> Row | None:
+        """`Row.decode` with pydantic's parser, which takes half the time."""
+        return Row.decode(stored, from_json)
 
     def may_change(self, path: str) -> bool:
         """Whether the class has this field, and may read another value there than was stored."""

@@ -22,7 +22,9 @@ from kvorum_client.tables._rows import ABSENT, names_of
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-_PLAIN: Final = frozenset({str, int, bool, bytes, NoneType})
+type _Pair = tuple[object, Any, Any]
+
+_PLAIN: Final = frozenset({str, int, float, bool, bytes, NoneType})
 _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
 
@@ -97,17 +99,18 @@ class Change(NamedTuple):
 
 def first_change(given: Any, read: Any, *, heeds_order: bool = False) -> Change | None:
     """The first difference in a type or a value. The order of a dict counts only with ``heeds_order``."""
-    if given is read or (type(given) in _PLAIN and type(read) is type(given) and given == read):
+    if given is read:
         return None
     if (pairs := _pairs(given, read, heeds_order=heeds_order)) is None:
         return None if _is_same(given, read) else Change((), given, read)
     for name, before, after in pairs:
-        if change := first_change(before, after, heeds_order=heeds_order):
+        is_same = type(before) is type(after) in _PLAIN and before == after  # this saves most calls
+        if not is_same and (change := first_change(before, after, heeds_order=heeds_order)):
             return change._replace(path=(name, *change.path))
     return None
 
 
-def _pairs(given: Any, read: Any, *, heeds_order: bool) -> list[tuple[object, Any, Any]] | None:
+def _pairs(given: Any, read: Any, *, heeds_order: bool) -> Iterable[_Pair] | None:
     """What two values of one class hold, side by side. None for single values, and for those of two classes."""
     if type(given) is not type(read):
         return None
@@ -115,7 +118,7 @@ def _pairs(given: Any, read: Any, *, heeds_order: bool) -> list[tuple[object, An
     if fields := fields_of(cls):
         return _field_pairs(given, read, fields)
     if isinstance(given, _SEQUENCES):
-        return [*zip_longest(range(max(len(given), len(read))), given, read, fillvalue=ABSENT)]
+        return zip_longest(range(max(len(given), len(read))), given, read, fillvalue=ABSENT)
     if isinstance(given, dict):
         return [*_keyed_pairs(given, read), *([("order", [*given], [*read])] if heeds_order else [])]
     if isinstance(given, _SETS):
@@ -123,15 +126,14 @@ def _pairs(given: Any, read: Any, *, heeds_order: bool) -> list[tuple[object, An
     return None
 
 
-def _field_pairs(given: Any, read: Any, names: Iterable[str]) -> list[tuple[object, Any, Any]]:
-    pairs: list[tuple[object, Any, Any]] = [
-        (name, getattr(given, name, None), getattr(read, name, None)) for name in names
-    ]
-    extras = getattr(given, "__pydantic_extra__", None), getattr(read, "__pydantic_extra__", None)
-    return pairs + _keyed_pairs(extras[0] or {}, extras[1] or {}) if any(extras) else pairs
+def _field_pairs(given: Any, read: Any, names: Iterable[str]) -> list[_Pair]:
+    pairs: list[_Pair] = [(name, getattr(given, name, None), getattr(read, name, None)) for name in names]
+    if isinstance(extras := getattr(given, "__pydantic_extra__", None), dict):
+        pairs += _keyed_pairs(extras, read.__pydantic_extra__ or {})
+    return pairs
 
 
-def _keyed_pairs(given: dict[Any, Any], read: dict[Any, Any]) -> list[tuple[object, Any, Any]]:
+def _keyed_pairs(given: dict[Any, Any], read: dict[Any, Any]) -> list[_Pair]:
     """Keys are compared too, because ``==`` finds the key 1 by True, and a model by its own equality."""
     twins = {key: key for key in read}
     keys = [(key, key, twins.pop(key, ABSENT)) for key in given]

@@ -16,7 +16,7 @@ from kvorum_client.tables._errors import InventionError, NotPreparedError
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
 from kvorum_client.tables._rows import DAMAGED, Row, is_intact
 from kvorum_client.tables._stored import INDEXES_MAX, Definition, key_of, pointed, pointer
-from kvorum_client.tables._writing import Write, with_ttls
+from kvorum_client.tables._writing import Write, times_left
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -24,10 +24,11 @@ if TYPE_CHECKING:
 
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
-    from kvorum_client.results import KeyValue
     from kvorum_client.tables._checks import Checks
     from kvorum_client.tables._stored import Entries, Place, Spec
     from kvorum_client.tables._writing import Holders
+
+type _Pairs = list[tuple[bytes, bytes]]
 
 BATCH_RECORDS: Final = 500
 BATCH_WRITES: Final = 5000
@@ -119,6 +120,8 @@ class Walk(ABC):
         self._tried: tuple[bytes, int] | None = None
         """Where the last attempt began, and how many records it took."""
         self._is_retry = False
+        self._expiring: set[bytes] = set()
+        """The keys of the present batch that may have a TTL."""
         self._ahead: list[bytes] = []
         """The keys of the next records, which take about a mebibyte together."""
 
@@ -137,14 +140,13 @@ class Walk(ABC):
             return True
         done, last = await self._position(tr, progress)
         begin, end = place.records + done + b"\0", place.records + last + b"\0"
-        limit = await self._limit(definition, begin, end) if begin < end else 0
-        pairs = await tr.snapshot.get_range(begin, end, limit=limit) if limit else []
+        pairs, has_more = await self._page(tr, definition, begin, end) if begin < end else ([], False)
         writes, taken = self._planned(definition, pairs)
         await self._apply(tr, definition, writes)
-        if is_over := not pairs or taken == len(pairs) < limit:
+        if is_over := not has_more and taken == len(pairs):
             self._finish(tr, definition)
         else:
-            tr.set(self._progress, pointer(pairs[taken - 1].key[len(place.records) :] + last))
+            tr.set(self._progress, pointer(pairs[taken - 1][0][len(place.records) :] + last))
         return is_over
 
     async def _position(self, tr: Transaction, progress: bytes | None) -> tuple[bytes, bytes]:
@@ -156,6 +158,26 @@ class Walk(ABC):
         found = await tr.snapshot.get_range(records, records + BEHIND_ALL, limit=1, reverse=True)
         return b"".join(keys), found[0].key[len(records) :] if found else b""
 
+    async def _page(self, tr: Transaction, definition: Definition, begin: bytes, end: bytes) -> tuple[_Pairs, bool]:
+        """The next records without conflicts, and whether there are more. The reply also tells which of them expire."""
+        await tr.before_unchecked_read()
+        fields = {"begin_key": begin, "end_key": end, "limit": await self._limit(definition, begin, end)}
+        reply = await tr._read("snapshotGetRange", fields | {"with_lifetimes": True})  # noqa: SLF001 - a raw page
+        pairs = [(each.key, each.value) for each in reply.key_values]
+        # A cluster that is pinned to an early version tells no lifetimes.
+        expiring = pairs if reply.lifetimes is None else [pairs[each.index] for each in reply.lifetimes]
+        self._expiring = {key for key, _ in expiring}
+        return pairs, bool(reply.has_more)
+
+    async def _with_ttls(self, tr: Transaction, writes: list[Write]) -> list[Write]:
+        """Give each write the time that its record has left. If the record changes or ends, the commit conflicts."""
+        keys = [self._place.records + write.key for write in writes]
+        for key in keys:
+            tr.add_read_conflict_key(key)
+        expiring = [*self._expiring.intersection(keys)]
+        left = dict(zip(expiring, await times_left(tr, expiring), strict=True))
+        return [each._replace(ttl_s=left[key]) if key in left else each for each, key in zip(writes, keys, strict=True)]
+
     async def _limit(self, definition: Definition, begin: bytes, end: bytes) -> int:
         """How many records to read, so that large ones do not fill the memory. Half as many after a conflict."""
         self._is_retry = self._tried is not None and self._tried[0] == begin
@@ -166,11 +188,11 @@ class Walk(ABC):
             del self._ahead[: bisect_left(self._ahead, begin)]
             if len(self._ahead) < limit:
                 self._ahead, _, _ = await Inspector(self._db.client).sized_keys(begin, end)
-            limit = min(limit, len(self._ahead) + 1)  # the one more shows that the walk is at its end
+            limit = min(limit, len(self._ahead))
         self._tried = begin, max(limit, 1)
         return self._tried[1]
 
-    def _planned(self, definition: Definition, pairs: list[KeyValue]) -> tuple[list[Write], int]:
+    def _planned(self, definition: Definition, pairs: _Pairs) -> tuple[list[Write], int]:
         """The writes for as many records as one commit can take, and the number of those records."""
         place, specs, writes, size = self._place, definition.indexes.values(), list[Write](), 0
         for taken, (stored_key, stored) in enumerate(pairs):
@@ -185,7 +207,7 @@ class Walk(ABC):
 
     def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
         """What to do for one record. A damaged one has nothing that an index could take."""
-        if not is_intact(stored) or (old := Row.decode(stored)) is None:
+        if not is_intact(stored) or (old := self._checks.shape.decode(stored)) is None:
             return None
         new = definition.completed(old)
         if new is not old and (path := self._checks.hidden_by_default(old, new)):
@@ -208,9 +230,7 @@ class Walk(ABC):
     async def _apply(self, tr: Transaction, definition: Definition, writes: list[Write]) -> None:
         """Write the rows that have changed."""
         changed = [write for write in writes if write.new is not write.old]
-        await _writing.write(
-            tr, self._place, definition.indexes.values(), await with_ttls(tr, self._place, changed), {}
-        )
+        await _writing.write(tr, self._place, definition.indexes.values(), await self._with_ttls(tr, changed), {})
 
 
 def _entry_bytes(spec: Spec, write: Write, key_bytes: int) -> int:
@@ -243,7 +263,7 @@ class Fill(Walk):
         holders = await self._holders(tr, spec, [entry for own in entries.values() for entry in own])
         lacking = [write for write in writes if _lacks(write, entries[write.key], holders)]
         plain, whole = list[tuple[bytes, bytes | None]](), list[Write]()
-        for write in await with_ttls(tr, place, lacking):
+        for write in await self._with_ttls(tr, lacking):
             own = self._claimed(tr, spec, write.key, entries[write.key], holders)
             if write.ttl_s is None and write.new is write.old:
                 plain += own
@@ -270,9 +290,14 @@ class Fill(Walk):
         return [(entry, own) for entry in entries]
 
     def _must_sort_as_read(self, spec: Spec, writes: list[Write]) -> None:
-        for write in writes:
-            if write.new and (path := self._checks.misread_row(write.new, spec.fields)):
-                raise self._not_indexable(write.key, path)
+        """Where no code can change a value, its stored type decides, so one record stands for all of that type."""
+        is_plain = not spec.items and not any(map(self._checks.shape.may_change, spec.fields))
+        rows = [(write.key, write.new) for write in writes if write.new]
+        if is_plain:
+            rows = [*{tuple(map(row.stored_type, spec.fields)): (key, row) for key, row in reversed(rows)}.values()]
+        for key, row in rows:
+            if path := self._checks.misread_row(row, spec.fields):
+                raise self._not_indexable(key, path)
 
 
 def _lacks(write: Write, entries: Entries, holders: Holders) -> bool:
@@ -295,7 +320,7 @@ class Rewrite(Walk):
         self._change = change
 
     def _write(self, definition: Definition, key: bytes, stored: bytes) -> Write | None:
-        if (old := Row.decode(stored)) is None:
+        if (old := self._checks.shape.decode(stored)) is None:
             raise self._place.unreadable(key, DAMAGED)
         try:
             new = self._change(definition, key, old)

@@ -125,17 +125,9 @@ def _send(
 
 
 async def times_left(tr: Transaction, records: list[bytes]) -> list[float | None]:
-    """The TTL that ends with each record, or None. If a record changes or ends, the commit conflicts."""
-    for key in records:
-        tr.add_read_conflict_key(key)
+    """The TTL that ends with each record, or None. The caller makes the commit conflict if a record changes."""
     shortest, longest, _ = KEY_TTL
     return [None if left == math.inf else min(max(left or 0, shortest), longest) for left in await tr.ttl_many(records)]
-
-
-async def with_ttls(tr: Transaction, place: Place, writes: list[Write]) -> list[Write]:
-    """Give each write the time that its record has left."""
-    left = await times_left(tr, [place.records + each.key for each in writes])
-    return [each if ttl_s is None else each._replace(ttl_s=ttl_s) for each, ttl_s in zip(writes, left, strict=True)]
 
 
 async def keeping_ttl(tr: Transaction, place: Place, write: Write) -> Write:
@@ -145,4 +137,5 @@ async def keeping_ttl(tr: Transaction, place: Place, write: Write) -> Write:
         for step in reversed(tr.scopes.log_of(tr.given).operations):
             if step.key == key and step.type == "set":
                 return write._replace(ttl_s=step.ttl_ms and step.ttl_ms / 1000)
-    return (await with_ttls(tr, place, [write._replace(keeps_ttl=True)]))[0]
+    (ttl_s,) = await times_left(tr, [key])
+    return write._replace(ttl_s=ttl_s, keeps_ttl=True)

@@ -201,7 +201,7 @@ class AsyncTable[R]:
         for (key, (record, row)), stored in zip(rows.items(), found, strict=False):
             if existing == "refuse" and stored is not None:
                 raise place.duplicate((place.key_field,), key, key)
-            old = Row.decode(stored)
+            old = self._records.shape.decode(stored)
             write = Write(key, old, columns(record, row).put(stored, old), ttl_s)
             writes.append(await keeping_ttl(client, place, write) if existing == "keep" and stored else write)
         holders = dict(zip(likely, found[len(rows) :], strict=True))
