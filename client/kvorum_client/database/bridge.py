@@ -25,7 +25,13 @@ if TYPE_CHECKING:
 type _Errand = tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseException | None]]]
 """A function for the caller's thread, and where its result or its exception goes."""
 
-_errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
+
+class _Errands(asyncio.Queue[_Errand | None]):
+    is_abandoned = False
+    """Whether the caller's thread has stopped answering."""
+
+
+_errands: ContextVar[_Errands] = ContextVar("errands")
 
 
 class Bridge:
@@ -123,8 +129,9 @@ def drive_on_loop[T](thread: LoopThread, work: Coroutine[Any, Any, T]) -> T:
                 outcome: tuple[Any, BaseException | None] = function(), None
             except BaseException as problem:  # noqa: BLE001 - raised in the logic
                 outcome = None, problem
-            thread.loop.call_soon_threadsafe(_answer, answer, outcome)
+            thread.loop.call_soon_threadsafe(answer.set_result, outcome)
     except BaseException:
+        errands.is_abandoned = True
         thread.call(_cancel(task))
         raise
     result, raised = task.result()
@@ -141,9 +148,8 @@ async def _outcome[T](work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException 
         return None, problem
 
 
-async def _begin[T](work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], asyncio.Queue[_Errand | None]]:
-    errands: asyncio.Queue[_Errand | None] = asyncio.Queue()
-    _errands.set(errands)
+async def _begin[T](work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], _Errands]:
+    _errands.set(errands := _Errands())
     task = asyncio.create_task(_outcome(work))
     task.add_done_callback(lambda _: errands.put_nowait(None))
     return task, errands
@@ -156,14 +162,16 @@ async def _cancel(task: asyncio.Task[Any]) -> None:
 
 
 async def _send[T](function: Callable[[], T]) -> T:
+    """Nothing can stop the function, so its outcome stands although the caller is cancelled meanwhile."""
     answer: asyncio.Future[tuple[T, BaseException | None]] = asyncio.get_running_loop().create_future()
     _errands.get().put_nowait((function, answer))
-    result, problem = await answer
+    while not answer.done():
+        try:
+            await asyncio.wait((answer,))
+        except asyncio.CancelledError:
+            if _errands.get().is_abandoned:
+                raise
+    result, problem = answer.result()
     if problem is not None:
         raise problem
     return result
-
-
-def _answer[T](answer: asyncio.Future[T], outcome: T) -> None:
-    if not answer.done():
-        answer.set_result(outcome)

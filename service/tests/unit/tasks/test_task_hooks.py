@@ -90,6 +90,32 @@ def test_a_blocking_task_gets_what_async_hooks_set_and_they_get_its_exception(ap
     assert request_id.get() is None
 
 
+@pytest.mark.parametrize("takes_tr", [False, True])
+def test_an_async_hook_that_is_cancelled_waits_for_its_blocking_task(app, kvorum_tasks, takes_tr):
+    """Nothing can stop the task, so its result stands, and the hook keeps what it holds until then."""
+    seen, deadlines = [], []
+
+    @contextlib.asynccontextmanager
+    async def deadline(_job):
+        async with asyncio.timeout(None) as timeout:
+            deadlines.append((asyncio.get_running_loop(), timeout))
+            try:
+                yield
+            finally:
+                seen.append("hook ends")
+
+    def work():
+        loop, timeout = deadlines[-1]
+        loop.call_soon_threadsafe(timeout.reschedule, 0)
+        until(timeout.expired)
+        asyncio.run_coroutine_threadsafe(asyncio.sleep(0), loop).result()
+        seen.append("task ends")
+
+    app.around.append(deadline)
+    app.task(name="w", attempts=1)((lambda tr: work()) if takes_tr else work).enqueue()
+    assert ([job.state for job in kvorum_tasks.run(app)], seen) == (["done"], ["task ends", "hook ends"])
+
+
 def test_an_async_hook_that_raises_keeps_a_blocking_task_from_running(app, kvorum_tasks):
     """As a guard does."""
 
