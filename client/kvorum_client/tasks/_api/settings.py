@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Any, Final, Self
+from collections.abc import Collection
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final, Self, cast
 
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.toolkit import LEASE_TTL
@@ -28,7 +30,7 @@ def _option(default: Any, text: str, *, short: str = "", within: tuple[float, fl
 
 @dataclasses.dataclass(frozen=True)
 class Settings:
-    """The options of a worker. Each field is an option of ``kvorum worker``, and has the type of its default."""
+    """The options of ``kvorum worker``. ``queue`` may also be one name, and a time may be text or a timedelta."""
 
     queue: Sequence[str] = _option(
         (), "Run the jobs of this queue. May be repeated. Default: every queue that the app names.", short="-q"
@@ -58,9 +60,8 @@ class Settings:
 
     def __post_init__(self) -> None:
         for each in dataclasses.fields(self):
-            value, within = getattr(self, each.name), each.metadata["within"]
-            if isinstance(each.default, float) and isinstance(value, str):
-                object.__setattr__(self, each.name, value := _seconds(flags(each)[0], value))
+            value, within = _converted(each, getattr(self, each.name)), each.metadata["within"]
+            object.__setattr__(self, each.name, value)
             if within and not within[0] <= value <= within[1]:
                 msg = f"{flags(each)[0]} must be from {within[0]:,} to {within[1]:,}, not {value}"
                 raise UsageError(msg)
@@ -79,15 +80,28 @@ class Settings:
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Self:
         """Build settings from parsed command-line options. Unknown options and None values are ignored."""
-        return cls(**{f.name: options[f.name] for f in dataclasses.fields(cls) if options.get(f.name) is not None})
+        return cls(**{f.name: options[f.name] for f in dataclasses.fields(cls) if f.name in options})
 
 
-def _seconds(flag: str, text: str) -> float:
-    seconds = parse_seconds(text)
-    if seconds is None:
-        msg = f"{flag} is a time such as 30, 30s, 2m or 1h30m, not {text!r}"
-        raise UsageError(msg)
-    return seconds
+def _converted(option: dataclasses.Field[Any], given: Any) -> Any:
+    """A value as the type of the option's default."""
+    match option.default, given:
+        case _, None:
+            return option.default
+        case tuple(), str():
+            return (given,)
+        case tuple(), Collection() if all(isinstance(each, str) for each in given):
+            return tuple(given)
+        case float(), timedelta():
+            return given.total_seconds()
+        case float(), str() if (seconds := parse_seconds(given)) is not None:
+            return seconds
+        case (int(), int()) | (float(), int() | float()) | (str(), str() | int()):
+            return cast("type", type(option.default))(given)
+    kinds = {tuple: "a name or a list of names", float: "a time such as 30, 30s, 2m or 1h30m"}
+    wanted = kinds.get(type(option.default), f"of type {type(option.default).__name__}")
+    msg = f"{flags(option)[0]} is {wanted}, not {given!r}"
+    raise UsageError(msg)
 
 
 def flags(option: dataclasses.Field[Any]) -> list[str]:

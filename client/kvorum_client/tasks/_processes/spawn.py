@@ -63,6 +63,9 @@ def fork_server(
     why, shared = _against_fork() if settings.start_method == "auto" else ("--start-method is spawn" * is_asked, [])
     if why and program is None:
         msg = f"{why}, so each child must load the program itself: call work with load="
+        msg += (
+            '"module:name" of the app, as in work(app, settings, load="shop:app"), or with a function that returns it'
+        )
         raise UsageError(msg)
     if settings.start_method == "auto" and sys.platform == "darwin":
         why = why or "a fork is not safe on macOS"
