@@ -78,6 +78,9 @@ def test_csv_file_gives_the_same_records_however_it_was_saved(run, url, tmp_path
         (b"id,sum\n7,1\n7 Total,1\n8,2\n", "'7 Total' looks like a total"),
         (b"id;sum\n7;1\nZwischensumme;1\n8;2\n", "'Zwischensumme' looks like a total"),
         (b"id;sum\ntea;1,5\nrice;2\nRazem;3,5\n", "'Razem' looks like a total"),
+        (b'id,sum\ntea,"1,200.50"\nrice,900\nRazem,"2,100.50"\n', "'Razem' looks like a total"),
+        ("id;sum\ntea;1.200,50 €\nrice;-100 €\nRazem;1.100,50 €\n".encode(), "'Razem' looks like a total"),
+        (b"id,n\n" + b"".join(b"%d,1\n" % n for n in range(30)) + b"id,m\n", "line 32: this looks like a header"),
     ],
 )
 def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, cause):
@@ -92,10 +95,11 @@ def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, c
     [
         (b'"Customer\nname",id\r\nShop,7\r\n', [], {"7": {"Customer name": "Shop", "id": "7"}}),
         (b"Sorted by;id\nid;name\n7;Shop\n", ["--header", "2"], {"7": {"id": "7", "name": "Shop"}}),
+        (b"id,name\nid,Indonesian\n", ["--header", "1"], {"id": {"id": "id", "name": "Indonesian"}}),
         (b"id,trade\nTotal,oil\n", ["--no-totals"], {"Total": {"id": "Total", "trade": "oil"}}),
         (b"id,n\na,1\nb,2\nc,4\n", [], {key: {"id": key, "n": n} for key, n in zip("abc", "124", strict=True)}),
     ],
-    ids=["wrapped heading", "chosen header", "no total", "words as keys"],
+    ids=["wrapped heading", "chosen header", "heading as key", "no total", "words as keys"],
 )
 def test_header_and_rows_are_told_apart(run, url, tmp_path, content, options, stored):
     """An option settles what the file leaves open."""
