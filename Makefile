@@ -208,7 +208,7 @@ $(BENCHMARKS):
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache
 features: $(CELERY)/.ready ## measure starts, bulk calls, workflows and LangGraph beside their peers; needs etcd and Redis
-tables: $(READY) ## measure a table's put and page beside code written by hand, and the filling of an index
+tables: $(CELERY)/.ready ## measure the calls of tables beside SQLAlchemy's ORM; needs PostgreSQL
 failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd
 sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd
 fleet: $(FRAMEWORKS)/.ready ## measure hundreds of programs, and twice as much load as fits; needs redis-server

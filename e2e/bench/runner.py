@@ -55,7 +55,7 @@ MODULES: Final = {
     "sick": "sick.benchmark",
     "sockets": "sockets.benchmark",
     "steady": "steady.benchmark",
-    "tables": "programs.tables",
+    "tables": "tables.benchmark",
     "tasks": "tasks.speed",
     "tasks-soak": "tasks.soak",
     "top": "load.top",
