@@ -3,11 +3,12 @@ Finds where a Thrift message ends, in any number of fragments, and refuses bytes
 
 thriftpy2 allocates what a length says before the bytes are there, skips unknown wire types as nothing, reads a negative
 size as empty and a list of the wrong element type as an empty list. So every length, type and depth is judged here,
-once, in a walk that never looks at a byte twice: a client may send every primitive in its own TCP segment.
+in a walk that never starts over: a client may send every primitive in its own TCP segment.
 """
 
 from __future__ import annotations
 
+import contextlib
 import struct
 from typing import Final, NamedTuple
 
@@ -51,6 +52,7 @@ _IN_STRUCT: Final = 0
 _NONE: Final = -1
 _ZERO_RUN: Final = 65_536
 _i32: Final = struct.Struct(">i").unpack_from
+_u32: Final = struct.Struct(">I").unpack_from
 
 
 class Malformed:
@@ -132,6 +134,7 @@ class Scanner:
         "_rules",
         "_rules_by_name",
         "_stack",
+        "_steps",
         "_unknown",
         "appended",
         "body",
@@ -153,6 +156,7 @@ class Scanner:
         self._left = 0
         """Elements to come in a container, keys and values of a map counted alike; in a struct, fields so far."""
         self._pending = 0
+        self._steps = 0
         self._field = 0
         self._cut_from = _NONE
         self._judging = False
@@ -270,9 +274,9 @@ class Scanner:
                 if length < 0:
                     raise MalformedError(Malformed.LENGTH)
             else:
-                self._position, self._frame, self._left = position, frame, left
+                self._position, self._frame, self._left, self._steps = position, frame, left, steps
                 need = self._open(kind, data, base)
-                position, frame, left = self._position, self._frame, self._left
+                position, frame, left, steps = self._position, self._frame, self._left, self._steps
                 if need:
                     pending = kind
                     break
@@ -298,8 +302,8 @@ class Scanner:
                 self.appended = False
             elif self._frame == _IN_STRUCT:
                 self._note_unknown(1)
-            elif self._frame == STRUCT and data[base + self._position : base + self._position + 1] == b"\0":
-                self._skip_empty_structs(data, base)
+            elif self._frame == STRUCT:
+                self._skip_structs(data, base)
             stack.append((self._frame, self._left))
             self._frame = _IN_STRUCT
             self._left = 0
@@ -337,6 +341,34 @@ class Scanner:
         self._unknown += count
         if self._unknown > UNKNOWN_ITEMS_MAX:
             raise MalformedError(Malformed.LENGTH)
+
+    def _skip_structs(self, data: bytes | bytearray, base: int) -> None:
+        """
+        Pass the structs of a list that hold only numbers and strings, but for the last one.
+
+        It stops before a struct that is incomplete, illegal or nested, and leaves that to the walk.
+        """
+        at = begin = base + self._position
+        if data[at : at + 1] == b"\0":
+            self._skip_empty_structs(data, base)
+            return
+        left, step, last_step = self._left, 0, FIELDS_MAX
+        with contextlib.suppress(IndexError, struct.error):  # the bytes end, also those of a negative length
+            for step in range(self._steps if left else 0):
+                kind = data[at]
+                if kind == STRING:
+                    at += 7 + _u32(data, at + 3)[0]
+                elif _WIDTH[kind] > 0:
+                    at += 3 + _WIDTH[kind]
+                elif kind or step > last_step:
+                    break
+                else:
+                    at = begin = at + 1
+                    left, last_step = left - 1, step + 1 + FIELDS_MAX
+                    if not left:
+                        break
+        self._position, self._left = begin - base, left
+        self._steps -= step
 
     def _skip_empty_structs(self, data: bytes | bytearray, base: int) -> None:
         """

@@ -218,6 +218,48 @@ def test_scanner_many_empty_structs_take_few_steps() -> None:
     assert len(data) == made.end
 
 
+OPERATION = field(STRING, 1, string(b"set")) + field(I64, 2, bytes(8)) + b"\0"
+
+
+def among_operations(element: bytes) -> bytes:
+    return HEAD + field(LIST, 1, list_of(STRUCT, [OPERATION] * 3 + [element] + [OPERATION] * 3)) + b"\0"
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        (field(STRING, 1, b"\xff\xff\xff\xff"), Malformed.LENGTH),
+        (field(STRING, 1, b"\x7f\xff\xff\xff"), Malformed.LENGTH),
+        (field(2, 1, b"\1") * (FIELDS_MAX + 1), Malformed.LENGTH),
+        (field(5, 1, b""), Malformed.WIRE_TYPE),
+    ],
+)
+def test_scanner_malformed_struct_is_found_among_plain_ones(fields: bytes, reason: str) -> None:
+    """Those are passed in runs."""
+    assert reason == reason_of(among_operations(fields + b"\0"))
+
+
+@pytest.mark.parametrize("fields", [b"", field(2, 1, b"\1") * FIELDS_MAX, field(STRUCT, 1, OPERATION)])
+def test_scanner_unusual_struct_passes_among_plain_ones(fields: bytes) -> None:
+    """It is empty, has all the fields that it may have, or is nested."""
+    data = among_operations(fields + b"\0")
+
+    assert len(data) == whole(data).end
+
+
+def test_scanner_passes_plain_structs_in_runs_within_its_budget(monkeypatch) -> None:
+    """Each field and each end is a step, but few of the structs are entered."""
+    data, made = HEAD + field(LIST, 1, list_of(STRUCT, [OPERATION] * 1000)) + b"\0", scanner()
+    entered, enter, turns = [], Scanner._open, 1
+    monkeypatch.setattr(Scanner, "_open", lambda *arguments: entered.append(1) or enter(*arguments))
+    while made.scan(data, 0, 300) == Progress.BUDGET_SPENT:
+        turns += 1
+
+    assert len(data) == made.end
+    assert 10 <= turns <= 12
+    assert len(entered) <= 2 * turns
+
+
 RULES = {2: ListRule(STRUCT, 3), 3: ListRule(STRING, 2)}
 
 
