@@ -21,6 +21,7 @@ from gevent import monkey
 
 monkey.patch_all()
 
+import asyncio
 import sys
 
 import gevent
@@ -81,6 +82,13 @@ with kvorum.connect(sys.argv[1]) as db:
         pass
     worker.kill()
     print(*[job.value for job in queue.dead()], queue.stats().oldest.value)
+
+    async def load():
+        return await kvorum.connect_async(sys.argv[1]).mirror("flag")
+
+    flags = asyncio.run(load())
+    db.set(("flag", 1), True)
+    assert asyncio.run(asyncio.sleep(0, len(flags))) == 1
 try:
     kvorum.connect("memory:")
 except kvorum.KvorumError as problem:

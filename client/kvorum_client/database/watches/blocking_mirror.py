@@ -24,10 +24,7 @@ class Mirror(BaseMirror):
 
     def refresh(self) -> None:
         """Wait until the mirror has every write that was acknowledged before this call."""
-        if self._has_moved:
-            mirror_thread.submit(self._feed.refresh()).result()
-        else:
-            loop_thread().call(self._feed.refresh())
+        (mirror_thread if self._has_moved else loop_thread()).call(self._feed.refresh())
 
     def _catch_up(self) -> None:
         """The loop's own thread cannot wait for that loop."""

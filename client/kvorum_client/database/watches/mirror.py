@@ -56,7 +56,7 @@ class BaseMirror(Mapping[Any, Any]):
 
     def _catch_up(self) -> None:
         if self._may_move():
-            mirror_thread.submit(self._after_move(Feed.refresh_after_fork)).result()
+            mirror_thread.call(self._after_move(Feed.refresh_after_fork))
 
     def _may_move(self) -> bool:
         (caller := self._client.caller).check_process()
@@ -185,4 +185,4 @@ class AsyncMirror(BaseMirror):
             except ClientClosedError:
                 if not self._has_moved:  # else a read has moved it meanwhile
                     raise
-        return await asyncio.wrap_future(mirror_thread.submit(self._after_move(step)))
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._after_move(step), mirror_thread.loop()))

@@ -7,21 +7,28 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.beside_gevent import RealLoop
+from kvorum_client._base.beside_gevent import RealLoop, is_patched, real_selector, start_thread, wait_for
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
-    from concurrent.futures import Future
 
 _loops: Final[dict[int, RealLoop]] = {}
 """By process id. A forked child keeps its parent's too: collecting that would close the parent's connections."""
 
 
-def submit(work: Coroutine[Any, Any, None]) -> Future[None]:
-    """Run a coroutine in that thread."""
+def loop() -> RealLoop:
+    """That of this process."""
     if (process := os.getpid()) not in _loops:
-        if _loops.setdefault(process, loop := RealLoop()) is loop:
-            threading.Thread(target=loop.run_forever, name="kvorum mirrors", daemon=True).start()
+        made = RealLoop(real_selector() if is_patched() else None)
+        if _loops.setdefault(process, made) is not made:
+            made.close()
+        elif is_patched():
+            start_thread(made.run_forever)
         else:
-            loop.close()
-    return asyncio.run_coroutine_threadsafe(work, _loops[process])
+            threading.Thread(target=made.run_forever, name="kvorum mirrors", daemon=True).start()
+    return _loops[process]
+
+
+def call(work: Coroutine[Any, Any, None]) -> None:
+    """Run a coroutine in that thread, and wait for it."""
+    return wait_for(loop(), work) if is_patched() else asyncio.run_coroutine_threadsafe(work, loop()).result()
