@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 import fcntl
 import gc
 import io
+import multiprocessing
 import os
 import socket
 import stat
 import sys
 import time
+from multiprocessing.popen_fork import Popen
 from typing import Final, NamedTuple
 
+from kvorum_client._base.beside_gevent import RealLoop
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client._connections.connection import Connection
-from kvorum_client.database.opening.loop_thread import LoopThread
 from kvorum_client.tasks._processes.inherited import SETTLE_S, instances
 from kvorum_idl import descriptors
 
@@ -45,7 +47,7 @@ def _shared() -> list[Channel]:
     files = {each.fileno(): each.name for each in instances(io.FileIO) if not each.closed}
     channels = []
     for number, status in found.items():
-        with contextlib.suppress(OSError):  # closed meanwhile, or a socket that is not connected
+        try:
             if status.st_ino in own or fcntl.fcntl(number, fcntl.F_GETFL) & (os.O_WRONLY | os.O_APPEND):
                 continue
             if stat.S_ISSOCK(status.st_mode):
@@ -54,18 +56,21 @@ def _shared() -> list[Channel]:
                 channels.append(Channel(number, status.st_ino, "a pipe"))
             elif stat.S_ISREG(status.st_mode) and number in files:
                 channels.append(Channel(number, status.st_ino, f"the file {files[number]}"))
+        except OSError as problem:  # closed meanwhile, or a socket that is not connected
+            pass_on(problem)
     return channels
 
 
 def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
-    """Those of the standard streams, and of what kvorum makes anew in a fork."""
+    """Those of the standard streams, of pipes that only tell of a process's end, and of what kvorum makes anew."""
     sockets = [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
-    for each in instances(LoopThread, Connection):
-        if isinstance(each, LoopThread):
-            sockets += [vars(each.loop)["_ssock"], vars(each.loop)["_csock"]]
+    for each in instances(RealLoop, Connection):
+        if isinstance(each, RealLoop):
+            sockets += [vars(each)["_ssock"], vars(each)["_csock"]]
         elif (transport := vars(each).get("_transport")) is not None:
             sockets.append(transport.get_extra_info("socket"))
-    numbers = {0, 1, 2, *(each.fileno() for each in sockets if hasattr(each, "fileno"))}
+    sentinels = [getattr(each, "sentinel", 0) for each in (multiprocessing.parent_process(), *instances(Popen))]
+    numbers = {0, 1, 2, *sentinels, *(each.fileno() for each in sockets if hasattr(each, "fileno"))}
     return descriptors.own_pipes | {found[each].st_ino for each in numbers & found.keys()}
 
 
