@@ -200,17 +200,10 @@ class AsyncQueue:
         together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``.
         """
         claim = self._jobs.claim_of(job)
-        handled = claim.transaction
-        if handled is not None and handled != getattr(tr, "client", None):
+        if claim.transaction is not None and claim.transaction != getattr(tr, "client", None):
             msg = "a job of work fails with its handler's transaction: pass tr=tr to keep its writes, or just raise"
             raise ValueError(msg)
-
-        async def step(transaction: Transaction) -> None:
-            if handled is not None:
-                transaction.on_failure = handled.on_failure
-            await self._jobs.fail(transaction, claim, error, retry=retry)
-
-        await self._within(tr, "fail", step)
+        await self._within(tr, "fail", partial(self._jobs.fail, claim=claim, error=error, retry=retry))
         if tr is not None:
             claim.fails_with = tr.client
 
