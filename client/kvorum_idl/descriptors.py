@@ -8,6 +8,8 @@ import stat
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
+from kvorum_idl.interrupts import pass_on
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -19,8 +21,10 @@ def open_now() -> dict[int, os.stat_result]:
     """By their numbers."""
     found = {}
     for entry in Path("/dev/fd").glob("*"):
-        with contextlib.suppress(OSError):  # closed meanwhile
+        try:
             found[int(entry.name)] = os.fstat(int(entry.name))
+        except OSError as problem:  # closed meanwhile
+            pass_on(problem)
     return found
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
@@ -29,16 +30,17 @@ _present: Final[ContextVar[_Call | None]] = ContextVar("the call of a transactio
 @contextlib.contextmanager
 def running(tr: Any) -> Iterator[None]:
     """Make ``tr`` the running transaction of a block."""
-    token = _present.set(call := _Call(tr))
+    before, call = _present.get(), _Call(tr)
     try:
+        _present.set(call)
         yield
+        call.tr = None  # inside the `try`, since a signal handler may raise at any line
     except BaseException:
-        call.has_raised = tr is not None
+        call.tr, call.has_raised = None, tr is not None
         raise
     finally:
-        call.tr = None
-        with contextlib.suppress(ValueError):  # the garbage collector closes a coroutine in any context
-            _present.reset(token)
+        if _present.get() is call:  # the garbage collector closes a coroutine in any context
+            _present.set(before)
 
 
 def outside_transaction() -> contextlib.AbstractContextManager[None]:
@@ -68,3 +70,7 @@ def must_be_outside(name: str) -> None:
     if given_or_running(None) is not None:
         msg = f"{name} cannot be part of a transaction; {WAY_OUT}"
         raise RuntimeError(msg)
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=lambda: _present.set(None))  # the transaction stays with the parent

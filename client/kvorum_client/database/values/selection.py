@@ -12,6 +12,7 @@ import sys
 from itertools import batched, product
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.subspace import _items
 from kvorum_client.tuples import SingleFloat, Versionstamp, pack, unpack
 
@@ -131,7 +132,8 @@ class Selection:
         """Whether the keys show the type of each number in the bounds, and not the other one."""
         try:
             found = {each for key in keys for each in _types(_parts(unpack(key, len(self._stem))))}
-        except ValueError:  # decoding that key raises it
+        except ValueError as problem:  # decoding that key raises it
+            pass_on(problem)
             return False
         return all((place, is_float) in found and (place, not is_float) not in found for place, is_float in self._types)
 

@@ -11,6 +11,7 @@ import logging
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client.recipes.checks import signature
 from kvorum_client.tasks._stored.records import JobNotFoundError, current
 
@@ -122,9 +123,11 @@ class Hooks:
 
 def _copied(name: object, value: object) -> object:
     """A carried value as its job gets it. Equality would miss an enum that has become text."""
-    with contextlib.suppress(TypeError, ValueError):
+    try:
         if isinstance(name, str) and repr(copy := json.loads(json.dumps(value))) == repr(value):
             return copy
+    except (TypeError, ValueError) as problem:
+        pass_on(problem)
     msg = f"app.carry cannot pass {name!r}, since JSON would change this {type(value).__name__}"
     raise TypeError(msg + ": give carry two functions that convert it, as by str(...) or list(...), and back")
 

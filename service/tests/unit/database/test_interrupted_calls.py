@@ -22,6 +22,7 @@ from kvorum_client._connections import line
 from kvorum_client.backends.cache import Cache
 from kvorum_client.database.locks import aio
 from kvorum_client.database.opening.loop_thread import loop_thread
+from kvorum_client.database.transactions.running import given_or_running
 from tests.support.garbage import manual_collections
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
@@ -113,6 +114,7 @@ CALLS = {
     "remove": (lambda db: db.remove("missing"), False),
     "ttl": (lambda db: db.ttl("missing"), None),
     "items": (lambda db: list(db.items("fixed")), [(("fixed", 1), "one")]),
+    "items from a number": (lambda db: list(db.items("fixed", begin=("fixed", 1))), [(("fixed", 1), "one")]),
     "count": (lambda db: db.count("fixed"), 1),
     "clear": (lambda db: db.clear("missing"), None),
     "transaction": (transaction, ("one", [(("fixed", 1), "one")])),
@@ -177,6 +179,7 @@ def raise_at_new_line(call, struck):
         outcome = error.with_traceback(None)
     if places:
         assert (outcome, str(outcome)) == (alarm, "time is over"), places
+        assert given_or_running(None) is None, places  # else the thread's next job would join an ended transaction
     return next(iter(places), None)
 
 
@@ -210,6 +213,19 @@ def test_exception_of_a_parser_in_a_handler_does_not_turn_text_into_a_counter(db
     with pytest.raises(ValueError, match="bad") as raised:
         traced(partial(db.get, "eight bytes"), handler)
     assert raised.value is alarm
+
+
+def test_exception_in_the_check_of_a_carried_value_is_raised(db):
+    """It must not pass for the refusal of that value."""
+    app, alarm = kvorum.Tasks(db), AlarmError("time is over")
+    app.carry(lambda: {"tenant": 7}, contextlib.nullcontext)
+
+    def handler(frame):
+        if frame.f_code is json.dumps.__code__:
+            raise alarm
+
+    with pytest.raises(AlarmError):
+        traced(app.named("mail").enqueue, handler)
 
 
 def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(db):

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -104,6 +106,33 @@ def test_job_is_undone_with_its_joined_function(shop, in_a_pool):
 
     shop.db.run(body)
     assert shop.bank.stats().waiting == 2
+
+
+FORKS = """
+import multiprocessing, sys, kvorum
+
+db = kvorum.connect(sys.argv[1])
+app, queue = kvorum.Tasks(db), kvorum.Queue(db, "mail")
+
+def child():
+    app.named("pay").enqueue()
+    queue.put(1)
+
+def body(tr):
+    (process := multiprocessing.get_context("fork").Process(target=child)).start()
+    process.join()
+
+db.run(body)
+print(app.queue().stats().waiting, queue.stats().waiting)
+"""
+
+
+@pytest.mark.slow
+def test_calls_of_a_forked_child_stand_alone(tmp_path):
+    """The transaction stays with the parent, and a pool's child may outlive it."""
+    command = [sys.executable, "-W", "ignore", "-c", FORKS, f"file:{tmp_path}?timeout=60"]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
+    assert (ended.stdout, ended.stderr) == ("1 1\n", "")
 
 
 def test_task_and_handler_enqueue_with_their_transactions(shop):
