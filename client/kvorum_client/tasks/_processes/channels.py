@@ -48,17 +48,21 @@ def _shared() -> list[Channel]:
     channels = []
     for number, status in found.items():
         try:
-            if status.st_ino in own or fcntl.fcntl(number, fcntl.F_GETFL) & (os.O_WRONLY | os.O_APPEND):
-                continue
-            if stat.S_ISSOCK(status.st_mode):
-                channels.append(Channel(number, status.st_ino, _name_of_socket(number)))
-            elif stat.S_ISFIFO(status.st_mode):
-                channels.append(Channel(number, status.st_ino, "a pipe"))
-            elif stat.S_ISREG(status.st_mode) and number in files:
-                channels.append(Channel(number, status.st_ino, f"the file {files[number]}"))
+            if status.st_ino not in own and (name := _name_if_readable(number, status.st_mode, files)):
+                channels.append(Channel(number, status.st_ino, name))
         except OSError as problem:  # closed meanwhile, or a socket that is not connected
             pass_on(problem)
     return channels
+
+
+def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
+    if fcntl.fcntl(number, fcntl.F_GETFL) & (os.O_WRONLY | os.O_APPEND):
+        return ""
+    if stat.S_ISSOCK(mode):
+        return _name_of_socket(number)
+    if stat.S_ISFIFO(mode):
+        return "a pipe"
+    return f"the file {files[number]}" if stat.S_ISREG(mode) and number in files else ""
 
 
 def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
