@@ -136,7 +136,7 @@ class Audit:
             self._records.must_read(self._place, definition, key, stored, row)
         except ValueError as error:
             pass_on(error)
-            return str(error)
+            return str(self._place.unreadable(key, error))
         return None
 
     async def _lacking(self, tr: Reads, wanted: list[tuple[Spec, bytes, bytes]]) -> list[_Finding]:

@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from kvorum_client.tables._reading import Reading
     from kvorum_client.tables._stored import Place
 
+_WAY_OUT: Final = "The feed keeps this version: afterwards pass after=None, or else skip_unreadable=True"
 _log: Final = logging.getLogger("kvorum")
 
 
@@ -45,7 +46,9 @@ class RecordCommits[R](AsyncCommits[R | None]):
         except ValueError as error:
             pass_on(error)
             if not self._skips:
-                raise self._place.unreadable(key, error) from None
+                problem = self._place.unreadable(key, error)
+                problem.args = (f"{problem}. {_WAY_OUT}",)
+                raise problem from None
             _log.warning("a feed deletes a record from its copy: %s", self._place.unreadable(key, error))
         return Change(key_of(key), record, bool(event.expired))
 

@@ -33,7 +33,7 @@ class Lookup:
         """The value in the field's type of number. Another kind, such as "17" for 17, would silently find nothing."""
         plain = value.value if isinstance(value, Enum) else value
         if plain is not None and None not in self.kinds and kind_of(type(plain)) not in self.kinds:
-            msg = f"the field {self._path!r} holds no {type(plain).__name__}: convert the value first"
+            msg = f"the field {self._path!r} holds no {type(plain).__name__}: pass one value of its type"
             raise TypeError(msg)
         if isinstance(plain, float) and self._type == "Decimal":
             return Decimal(str(plain))

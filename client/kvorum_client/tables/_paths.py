@@ -69,10 +69,13 @@ class Paths:
         """The kinds of value that a field may have. None among them stands for any."""
         if (step := self._last(path)) is None:
             msg = f"{self._cls.__name__} stores no field {path!r}"
+            msg += f": a path ends at a list's {ITEMS}" if ITEMS in path.removesuffix(ITEMS) else ""
             raise ValueError(msg)
         classes = step.classes()
         if all(is_model(cls) or (get_origin(cls) or cls) in (*_LISTS, dict) for cls in classes):
-            holds = "no list of single values" if step.of_items else f"no single value; {path + ITEMS!r} names items"
+            holds = (
+                "no list of single values" if step.of_items else f"no single value: for a list, use {path + ITEMS!r}"
+            )
             msg = f"the field {step.path!r} holds {holds}"
             raise TypeError(msg)
         if step.of_items and not _is_told_by_json({*map(type_name, classes)}):

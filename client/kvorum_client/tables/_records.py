@@ -101,7 +101,15 @@ class Records[R]:
 
     def rows(self, records: Iterable[R]) -> dict[bytes, tuple[R, Row]]:
         """By packed key, what `Shape.row` gives. Of records with one key, the last counts."""
-        return {self.packed(getattr(record, self.key)): (record, row) for record, row in map(self.shape.row, records)}
+        rows = {}
+        for given in records:
+            try:
+                record, row = self.shape.row(given)
+            except (TypeError, ValueError) as error:
+                error.add_note(f"in the record {getattr(given, self.key, None)!r}")
+                raise
+            rows[self.packed(getattr(record, self.key))] = record, row
+        return rows
 
     def exclusive_entries(self, place: Place, rows: dict[bytes, tuple[R, Row]]) -> list[bytes]:
         """The entries that rows would have in the unique indexes that the program defines."""

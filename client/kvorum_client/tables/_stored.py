@@ -9,6 +9,7 @@ import re
 from binascii import unhexlify
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError
@@ -32,6 +33,7 @@ FORMAT: Final = 2
 INDEXES_MAX: Final = 64
 
 _DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
+_KEY_TYPES: Final = {int: "number", str: "str", UUID: "UUID"}
 _AFTER_NAME: Final = re.compile(rb"\x02(?:definition|record|walk|index|unique)\0")
 _ENCODED_DEFINITION: Final = re.compile(rb'\{"format": \d+, "key": ".*", "indexes": \[')
 
@@ -219,9 +221,15 @@ class Place:
 
     def unreadable(self, key: bytes, why: object) -> UnreadableRecordError:
         """The error that names a record."""
+        if not self._may_be_key(key_of(key)):
+            why = "no record can have that key. Remove it with the database's own delete"
         error = UnreadableRecordError(f"the record {key_of(key)!r} of {self.name!r} is unreadable: {why}")
         error.key = key_of(key)
         return error
+
+    def _may_be_key(self, key: object) -> bool:
+        types = (self.type_of(self.key_field) or "other").split(" | ")
+        return (name := _KEY_TYPES.get(type(key))) is not None and (name in types or "other" in types)
 
     def duplicate(self, fields: tuple[str, ...], holder: bytes, key: bytes) -> DuplicateError:
         """The error for a record whose values the record ``holder`` has already. It shows no values of fields."""

@@ -52,12 +52,12 @@ async def write(
     moves = [_planned(place, spec, each) for spec in specs for each in writes]
     contested = [move for move in moves if move.spec.unique]
     await _read_holders(tr, contested, holders)
-    deleted = [entry for move in moves if move.old for entry in _freed(move, holders)]
+    freed = [each for move in moves if move.old for each in _freed(move, holders)]
     await _forget_orphans(tr, place, contested, holders)
     by_ttl = defaultdict[float | None, list[tuple[bytes, bytes | None]]](list)
     for move in moves:
         by_ttl[move.write.ttl_s] += _taken(place, move, holders)
-    _send(tr, place, writes, deleted, by_ttl)
+    _send(tr, place, writes, freed, by_ttl)
 
 
 async def _read_holders(tr: Transaction, moves: list[_Move], holders: Holders) -> None:
@@ -70,12 +70,13 @@ def _planned(place: Place, spec: Spec, write: Write) -> _Move:
     return _Move(spec, write, place.possible_entries(spec, write.key, write.old), new)
 
 
-def _freed(move: _Move, holders: Holders) -> Iterator[bytes]:
+def _freed(move: _Move, holders: Holders) -> Iterator[tuple[bytes, bytes | None]]:
+    """Each entry to delete. If it is unread and may be another record's, also the value that it must have."""
     own = pointer(move.write.key)
-    for entry in move.old:
+    for entry, is_exclusive in move.old.items():
         if entry not in move.new and holders.get(entry, own) == own:
+            yield entry, own if is_exclusive and entry not in holders else None
             holders[entry] = None
-            yield entry
 
 
 async def _forget_orphans(tr: Transaction, place: Place, moves: list[_Move], holders: Holders) -> None:
@@ -109,9 +110,15 @@ def _send(
     tr: Transaction,
     place: Place,
     writes: Sequence[Write],
-    deleted: list[bytes],
+    freed: list[tuple[bytes, bytes | None]],
     by_ttl: defaultdict[float | None, list[tuple[bytes, bytes | None]]],
 ) -> None:
+    deleted = []
+    for entry, own in freed:
+        if own is None:
+            deleted.append(entry)
+        else:
+            tr.compare_and_clear(entry, own)
     for key, _, row, ttl_s, keeps_ttl in writes:
         if row is None:
             deleted.append(place.records + key)

@@ -341,7 +341,8 @@ def _in_parts_else[T](db: object, call: Coroutine[Any, Any, T]) -> Coroutine[Any
         try:
             return await call
         except TooLargeError as error:
-            error.args = (f"{error}. Nothing was written: pass the parts of itertools.batched(..., 500) one by one",)
+            way_out = "pass smaller parts, as itertools.batched makes them. Index entries count too"
+            error.args = (f"{error}. Nothing was written: {way_out}",)
             raise
 
     return advised() if isinstance(db, AsyncDatabase) else call

@@ -93,7 +93,7 @@ class Table[R]:
         Raises:
             TooLargeError: No transaction can hold the records and their entries. Pass them in parts.
         """
-        records = [*records]  # a generator may block, so it runs in the caller's thread
+        records = list(records)  # a generator may block, so it runs in the caller's thread
         _run(db, lambda twin: self._logic.put_many(twin, records, ttl=ttl))
 
     def insert(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None) -> None:

@@ -173,7 +173,7 @@ def test_default_of_a_list_reaches_its_index(db):
 @pytest.mark.parametrize(
     ("annotation", "fields", "text"),
     [
-        (list[str], ["value"], r"'value\[\]' names items"),
+        (list[str], ["value"], r"use 'value\[\]'"),
         (str, ["value[]"], "no list of single values"),
         (list[str] | str, ["value[]"], "no list of single values"),
         (list[Issue], ["value[]"], "no list of single values"),

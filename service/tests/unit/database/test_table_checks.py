@@ -108,7 +108,18 @@ def test_duplicate_is_reported_and_left_to_the_program(db):
 
     reason = "the records 1 and 2 of 'issue' cannot have the same number"
     assert issues.check(db) == [kvorum.Problem("duplicate", 2, NUMBER, reason)]
-    assert by_number.get(db, "s3cret").id == 1
+    issues.update(db, 2, lambda issue: replace(issue, number="c"))
+    assert (by_number.get(db, "s3cret").id, issues.check(db)) == (1, [])
+
+
+@pytest.mark.parametrize("key", [("1",), (1.5,), (1, "note")])
+def test_error_for_a_key_that_no_record_can_have_spares_the_record_that_looks_like_it(db, key):
+    """The table's own delete would refuse that key."""
+    issues, *_ = filled(db, Issue(1, "a", []))
+    db.set(("issue", "record", *key), {})
+
+    (problem,) = issues.check(db)
+    assert "the database's own delete" in problem.reason
 
 
 @pytest.mark.parametrize("ttl", [None, 3600])
@@ -186,7 +197,7 @@ def test_feed_stops_at_an_unreadable_record_unless_it_may_skip_it(db, caplog):
     db.set(("issue", "record", 1), "s3cret")
     with issues.commits(db) as feed:
         for _ in range(2):
-            with pytest.raises(kvorum.UnreadableRecordError, match="record 1 of 'issue'"):
+            with pytest.raises(kvorum.UnreadableRecordError, match=r"record 1 of 'issue' .* after=None"):
                 feed.next(timeout=60)
     with issues.commits(db, skip_unreadable=True) as feed:
         assert feed.next(timeout=60).changes == [kvorum.Change(1, None), kvorum.Change(2, second)]
