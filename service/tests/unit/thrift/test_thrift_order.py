@@ -360,7 +360,7 @@ async def test_long_commit_lets_others_be_served_and_keeps_its_place(edge, line,
         assert (await other.call("get", key=b"k00007")).found is False
         await asyncio.sleep(0)
         turns += 1
-    assert turns > 200, "the scanner alone takes 50"
+    assert turns > 190, "the scanner alone takes 40"
 
     commit, written = await line.replies(2)
     assert (commit.name, commit.response.success) == ("atomicCommit", True)
