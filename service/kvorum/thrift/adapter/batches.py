@@ -18,20 +18,14 @@ from kvorum.thrift.adapter.validation import (
     refuse,
 )
 from kvorum.thrift.faults import FaultTarget
-from kvorum.thrift.protocol.codec import (
-    OVERSIZED,
-    Fields,
-    Request,
-    payload,
-)
+from kvorum.thrift.protocol.codec import OVERSIZED, Request
+from kvorum.thrift.protocol.replies import NOT_FOUND, encode_found, many_reply
 
 if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
     from kvorum.security.rights import Rights
     from kvorum.statemachine.reads.ranges import RangeResult
     from kvorum.thrift.settings import ThriftSettings
-
-_MISSING: Final = payload("Found", {"found": False})
 
 SIZED_PAGE_BYTES: Final = 4 * SMALL_REPLY_BYTES
 """Of the keys and values that one getKeys reads for their sizes."""
@@ -98,20 +92,18 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
         state, family = edge.state, self.family
         version = state.applied_index if self.version is None else self.version
         room = edge.settings.response_bytes_max
-        results: list[object] = []
+        results: list[bytes] = []
         for key in self.keys:
             value = state.read_at(family, key, version, whole=not self.keys_only)
             if value is None:
-                results.append(_MISSING)
+                results.append(NOT_FOUND)
                 continue
             room -= len(value)
             if room < 0 and results:
                 break
-            found: Fields = {"found": True, "value": None if self.keys_only else value}
-            if self.with_ttl:
-                found["lease_id"], found["ttl_ms"] = state.time_left_at(family, key, version, int(edge.wall() * 1000))
-            results.append(payload("Found", found))
-        self.answer(results=results, read_version=version)
+            ends = state.time_left_at(family, key, version, int(edge.wall() * 1000)) if self.with_ttl else ()
+            results.append(encode_found(None if self.keys_only else value, *ends))
+        self.finish(many_reply(self.seqid, results, version))
 
     def _answer_sizes(self) -> None:
         """Read as many values as would fill a reply, and tell their lengths. A missing key has none, so -1."""

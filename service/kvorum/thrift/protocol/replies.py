@@ -111,7 +111,7 @@ def place_reply(seqid: bytes, lease_id: int, ttl_ms: int, place: int, *, first: 
 _CACHE_HEAD, _CACHE_LIST, _CACHE_TAIL = _cut(
     encode_reply("cacheGet", _SEQID, {"results": [], "success": True}), _SEQID, b"\x0c" + _u32(0)
 )
-_NOT_FOUND: Final = b"\x02\x00\x01\x00\x00"
+NOT_FOUND: Final = b"\x02\x00\x01\x00\x00"
 _FOUND: Final = b"\x02\x00\x01\x01\x0b\x00\x02"
 """A struct Found, up to the length of its value."""
 
@@ -120,9 +120,34 @@ def cache_values_reply(seqid: bytes, values: Sequence[bytes | None]) -> bytes:
     """Reply of cacheGet with values."""
     parts = [_CACHE_HEAD, seqid, _CACHE_LIST, b"\x0c", _u32(len(values))]
     for value in values:
-        parts += (_NOT_FOUND,) if value is None else (_FOUND, _u32(len(value)), value, b"\0")
+        parts += (NOT_FOUND,) if value is None else (_FOUND, _u32(len(value)), value, b"\0")
     parts.append(_CACHE_TAIL)
     return b"".join(parts)
+
+
+_MANY_HEAD, _MANY_LIST, _MANY_MIDDLE, _MANY_TAIL = _cut(
+    encode_reply("getMany", _SEQID, {"results": [], "success": True, "read_version": _MARK_VERSION}),
+    _SEQID,
+    b"\x0c" + _u32(0),
+    _i64(_MARK_VERSION),
+)
+
+
+def encode_found(value: bytes | None, lease_id: int | None = None, ttl_ms: int | None = None) -> bytes:
+    """Encode the struct Found of a key that exists."""
+    parts = [b"\x02\x00\x01\x01"] if value is None else [_FOUND, _u32(len(value)), value]
+    if lease_id is not None:
+        parts += (b"\x0a\x00\x1f", _i64(lease_id))
+    if ttl_ms is not None:
+        parts += (b"\x0a\x00\x20", _i64(ttl_ms))
+    parts.append(b"\0")
+    return b"".join(parts)
+
+
+def many_reply(seqid: bytes, results: Sequence[bytes], version: int) -> bytes:
+    """Reply of getMany, around results that are `NOT_FOUND` or of `encode_found`."""
+    head = _MANY_HEAD + seqid + _MANY_LIST + b"\x0c" + _u32(len(results))
+    return b"".join((head, *results, _MANY_MIDDLE, _i64(version), _MANY_TAIL))
 
 
 _MARK_COUNT: Final = 0x7A5AC33C

@@ -9,6 +9,8 @@ import pytest
 from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.limits import GET_MANY_KEYS_MAX, KEY_TTL_MS_MAX, LISTED_KEYS_MAX
 from kvorum.security.accounts import Account, Grant
+from kvorum.thrift.protocol import replies
+from kvorum.thrift.protocol.codec import encode_reply, payload
 from kvorum_idl import Operation
 from tests.support.edge_calls import ONE, close, commit, rise
 
@@ -20,6 +22,15 @@ NEEDS = {
     "REMOVE": {"read", "write"},
     "EXPIRE": {"read", "write"},
 }
+
+
+def test_reply_of_get_many_is_what_the_general_encoder_writes():
+    """With and without a value, a lease and a time."""
+    cases = [*product((None, b"", b"value"), (None, 7), (None, -1, 0, KEY_TTL_MS_MAX))]
+    found = [payload("Found", {"found": True, "value": v, "lease_id": lease, "ttl_ms": ms}) for v, lease, ms in cases]
+    fields = {"results": [payload("Found", {"found": False}), *found], "success": True, "read_version": 9}
+    results = [replies.NOT_FOUND, *(replies.encode_found(*case) for case in cases)]
+    assert replies.many_reply(b"1234", results, 9) == encode_reply("getMany", b"1234", fields)
 
 
 async def test_time_to_live_is_not_read_before_old_data_has_risen(edge, line):
