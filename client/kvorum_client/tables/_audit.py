@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+from collections import defaultdict
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
 
@@ -95,7 +96,7 @@ class Audit:
 
     async def _batches(self, prefix: bytes) -> AsyncIterator[Sequence[bytes]]:
         """The keys up to the last one that exists now. The values of a batch take about a mebibyte at most."""
-        begin: bytes | None = prefix + b"\0"
+        begin: bytes | None = prefix
         last = await self._db.run(lambda tr: tr.client.get_keys(prefix, prefix + BEHIND_ALL, limit=1, reverse=True))
         while last and begin is not None:
             keys, _, begin = await Inspector(self._db.client).sized_keys(begin, last[0] + b"\0")
@@ -169,12 +170,25 @@ class Audit:
 
     async def _owned(self, tr: Reads, held: list[tuple[Spec, bytes, bytes]]) -> list[bool | None]:
         """For each entry and the key that it names, whether that record has the entry. None if there is no record."""
-        keys, owned = [self._place.records + key for _, _, key in held], list[bool | None]()
-        while rest := keys[len(owned) :]:
-            sizes = itertools.accumulate(await Inspector(self._db.client).sizes(rest))
-            for stored in await tr.get_many(rest[: max(1, sum(size <= BATCH_BYTES for size in sizes))]):
-                owned.append(None if stored is None else self._place.owns(*held[len(owned)], _row(stored)))
+        by_key, owned = defaultdict[bytes, list[int]](list), list[bool | None]([None] * len(held))
+        for at, (_, _, key) in enumerate(held):
+            by_key[key].append(at)
+        async for key, stored in self._stored(tr, [*by_key]):
+            row, specs = _row(stored), {held[at][0].name: held[at][0] for at in by_key[key]}
+            own = {entry for spec in specs.values() for entry in self._place.possible_entries(spec, key, row)}
+            for at in by_key[key]:
+                owned[at] = held[at][1] in own
         return owned
+
+    async def _stored(self, tr: Reads, keys: list[bytes]) -> AsyncIterator[tuple[bytes, bytes]]:
+        """The records that exist. They are read in parts, so that large ones do not fill the memory."""
+        while stored_keys := [*map(self._place.records.__add__, keys[:BATCH_KEYS])]:
+            sizes = itertools.accumulate(await Inspector(self._db.client).sizes(stored_keys))
+            count = max(1, sum(size <= BATCH_BYTES for size in sizes))
+            for key, stored in zip(keys, await tr.get_many(stored_keys[:count]), strict=False):
+                if stored is not None:
+                    yield key, stored
+            keys = keys[count:]
 
 
 def _filled(definition: Definition) -> Iterable[Spec]:

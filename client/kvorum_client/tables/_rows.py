@@ -7,7 +7,7 @@ import json
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._order import from_text, sort_key
+from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, from_text, sort_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -60,7 +60,7 @@ class Row(NamedTuple):
         """The sort key of a field. An absent one sorts as None does."""
         if path not in self.sort:
             return sort_key(None if (value := self.at(path)) is ABSENT else value)
-        if not self.sort[path]:
+        if not 0 < len(self.sort[path]) <= 2 * SORT_KEY_BYTES_MAX:
             msg = "an index takes no time without a zone, and no long value"
             raise ValueError(msg)
         return bytes.fromhex(self.sort[path])
@@ -85,7 +85,7 @@ class Row(NamedTuple):
 
     def sorts_as(self, path: str, value: object) -> bool:
         """Whether a field's JSON is this very value, and tells its sort key."""
-        return path not in self.sort and type(found := self.at(path)) is type(value) and found == value
+        return path not in self.sort and type(found := self.at(path)) is type(value) is not list and found == value
 
     def with_default(self, path: str, value: Any, sort: dict[str, str]) -> Row:
         """The row with a value for a field, if the field is absent from an object that is there."""

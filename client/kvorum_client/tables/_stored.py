@@ -14,7 +14,7 @@ from uuid import UUID
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tables._errors import DuplicateError, NotPreparedError, UnreadableRecordError
-from kvorum_client.tables._order import MISSING
+from kvorum_client.tables._order import MISSING, SORT_KEY_BYTES_MAX
 from kvorum_client.tables._rows import ITEMS, Row
 from kvorum_client.tuples import pack, unpack
 
@@ -33,6 +33,7 @@ FORMAT: Final = 2
 INDEXES_MAX: Final = 64
 
 _DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
+_POINTER_BYTES_MAX: Final = 2 * SORT_KEY_BYTES_MAX + 2
 _KEY_TYPES: Final = {int: "number", str: "str", UUID: "UUID"}
 _AFTER_NAME: Final = re.compile(rb"\x02(?:definition|record|walk|index|unique)\0")
 _ENCODED_DEFINITION: Final = re.compile(rb'\{"format": \d+, "key": ".*", "indexes": \[')
@@ -105,13 +106,16 @@ class Definition(NamedTuple):
 
 @functools.lru_cache(maxsize=256)
 def _decode(name: str, stored: bytes) -> Definition:
-    found = json.loads(stored)
-    if found["format"] > FORMAT:
+    try:
+        if (found := json.loads(stored))["format"] <= FORMAT:
+            types = found.get("types", {})
+            specs = [_spec(each, types) for each in found["indexes"]]
+            return Definition(found["key"], {spec.name: spec for spec in specs}, types, found.get("nested", {}))
         msg = f"the table {name!r} has format {found['format']}, and this kvorum knows {FORMAT}: upgrade it"
-        raise InvalidRequestError(msg)
-    types = found.get("types", {})
-    specs = [_spec(each, types) for each in found["indexes"]]
-    return Definition(found["key"], {spec.name: spec for spec in specs}, types, found.get("nested", {}))
+    except (ValueError, TypeError, KeyError) as error:
+        pass_on(error)
+        msg = f"the definition of the table {name!r} is damaged: put back an earlier version of its key 'definition'"
+    raise InvalidRequestError(msg)
 
 
 def _spec(stored: dict[str, Any], types: dict[str, str]) -> Spec:
@@ -137,7 +141,7 @@ def pointer(key: bytes) -> bytes:
 def pointed(value: bytes) -> bytes:
     """The packed key of a `pointer`. It is empty for a damaged one, and no record has that key."""
     try:
-        return unhexlify(value[1:-1])
+        return unhexlify(value[1:-1]) if len(value) <= _POINTER_BYTES_MAX else b""
     except ValueError as error:
         pass_on(error)
         return b""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from abc import ABC, abstractmethod
+from binascii import hexlify, unhexlify
 from bisect import bisect_left
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
@@ -17,7 +19,7 @@ from kvorum_client.tables._order import SORT_KEY_BYTES_MAX
 from kvorum_client.tables._rows import DAMAGED, Row, is_intact
 from kvorum_client.tables._stored import INDEXES_MAX, Definition, key_of, pointed, pointer
 from kvorum_client.tables._writing import Write, times_left
-from kvorum_client.tuples import pack, unpack
+from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -37,6 +39,7 @@ BATCH_BYTES: Final = 6 * 2**20
 
 _SAMPLE: Final = 5
 """How many records tell `declare` that a class would make values up."""
+_POSITION: Final = re.compile(rb'"((?:[0-9a-f]{2})+) ((?:[0-9a-f]{2})+)"')
 _DONE: Final = b"true"
 _DEFAULTS: Final = pack(("defaults",))
 
@@ -52,6 +55,8 @@ async def declare(tr: Transaction, place: Place, specs: Sequence[Spec], checks: 
     if len(wanted.indexes) > INDEXES_MAX:
         msg = f"a table may have {INDEXES_MAX} indexes: drop some of {place.name!r}"
         raise InvalidRequestError(msg)
+    for name in new if stored else ():  # what plain writes have left there
+        _forget(tr, place, name)
     if known != found.indexes:
         tr.set(place.walks + _DEFAULTS, pointer(b""))
     if wanted.encode() != stored:
@@ -98,11 +103,15 @@ async def drop(tr: Transaction, place: Place, is_chosen: Callable[[Spec], bool])
     found = place.defined(await tr.get(place.definition))
     kept = {name: spec for name, spec in found.indexes.items() if not is_chosen(spec)}
     for name in found.indexes.keys() - kept.keys():
-        tr.clear_range(place.prefix + name, place.prefix + name + BEHIND_ALL)
-        tr.delete(place.walks + name)
+        _forget(tr, place, name)
     if is_changed := len(kept) < len(found.indexes):
         tr.set(place.definition, found.with_indexes(kept, found.types.get).encode())
     return is_changed
+
+
+def _forget(tr: Transaction, place: Place, index: bytes) -> None:
+    tr.clear_range(place.prefix + index, place.prefix + index + BEHIND_ALL)
+    tr.delete(place.walks + index)
 
 
 class Walk(ABC):
@@ -138,7 +147,7 @@ class Walk(ABC):
         definition = place.writable(stored)
         if self._is_over(definition, progress):
             return True
-        done, last = await self._position(tr, progress)
+        done, last = await self._resumed(tr, progress)
         begin, end = place.records + done + b"\0", place.records + last + b"\0"
         pairs, has_more = await self._page(tr, definition, begin, end) if begin < end else ([], False)
         writes, taken = self._planned(definition, pairs)
@@ -146,17 +155,16 @@ class Walk(ABC):
         if is_over := not has_more and taken == len(pairs):
             self._finish(tr, definition)
         else:
-            tr.set(self._progress, pointer(pairs[taken - 1][0][len(place.records) :] + last))
+            tr.set(self._progress, _position(pairs[taken - 1][0][len(place.records) :], last))
         return is_over
 
-    async def _position(self, tr: Transaction, progress: bytes | None) -> tuple[bytes, bytes]:
+    async def _resumed(self, tr: Transaction, progress: bytes | None) -> tuple[bytes, bytes]:
         """The last key that is done, and the last key of the walk. Either is empty if there is none."""
-        keys = [pack((key,)) for key in unpack(pointed(progress or b""))]
-        if len(keys) > 1:
-            return keys[0], keys[1]
+        if both := _POSITION.fullmatch(progress or b""):
+            return unhexlify(both[1]), unhexlify(both[2])
         records = self._place.records
         found = await tr.snapshot.get_range(records, records + BEHIND_ALL, limit=1, reverse=True)
-        return b"".join(keys), found[0].key[len(records) :] if found else b""
+        return pointed(progress or b""), found[0].key[len(records) :] if found else b""
 
     async def _page(self, tr: Transaction, definition: Definition, begin: bytes, end: bytes) -> tuple[_Pairs, bool]:
         """The next records without conflicts, and whether there are more. The reply also tells which of them expire."""
@@ -233,6 +241,10 @@ class Walk(ABC):
         await _writing.write(tr, self._place, definition.indexes.values(), await self._with_ttls(tr, changed), {})
 
 
+def _position(done: bytes, last: bytes) -> bytes:
+    return b'"%b %b"' % (hexlify(done), hexlify(last))
+
+
 def _entry_bytes(spec: Spec, write: Write, key_bytes: int) -> int:
     """At worst an entry is deleted, and another one is read and set. That also bounds the number of a list's writes."""
     count = 1
@@ -260,7 +272,7 @@ class Fill(Walk):
         place, spec = self._place, definition.indexes[self._name]
         entries = {write.key: place.entries(spec, write.key, write.new) for write in writes if write.new}
         self._must_sort_as_read(spec, writes)
-        holders = await self._holders(tr, spec, [entry for own in entries.values() for entry in own])
+        holders = await self._holders(tr, spec, [(spec, entry, key) for key, own in entries.items() for entry in own])
         lacking = [write for write in writes if _lacks(write, entries[write.key], holders)]
         plain, whole = list[tuple[bytes, bytes | None]](), list[Write]()
         for write in await self._with_ttls(tr, lacking):
@@ -272,11 +284,14 @@ class Fill(Walk):
         tr._write_all("set", plain)  # noqa: SLF001 - of this package
         await _writing.write(tr, place, definition.indexes.values(), whole, {})
 
-    async def _holders(self, tr: Transaction, spec: Spec, entries: list[bytes]) -> Holders:
+    async def _holders(self, tr: Transaction, spec: Spec, wanted: list[tuple[Spec, bytes, bytes]]) -> Holders:
         """An entry that can't be a duplicate is read only after a conflict, to leave a busy record to its writers."""
-        if spec.unique or self._is_retry:
-            return dict(zip(entries, await tr.snapshot.get_many(entries), strict=True))
-        return {}
+        if not spec.unique and not self._is_retry:
+            return {}
+        entries = [entry for _, entry, _ in wanted]
+        holders = dict(zip(entries, await tr.snapshot.get_many(entries), strict=True))
+        await _writing.forget_orphans(tr, self._place, wanted, holders)
+        return holders
 
     def _claimed(
         self, tr: Transaction, spec: Spec, key: bytes, entries: Entries, holders: Holders

@@ -53,7 +53,7 @@ async def write(
     contested = [move for move in moves if move.spec.unique]
     await _read_holders(tr, contested, holders)
     freed = [each for move in moves if move.old for each in _freed(move, holders)]
-    await _forget_orphans(tr, place, contested, holders)
+    await forget_orphans(tr, place, _wanted(contested), holders)
     by_ttl = defaultdict[float | None, list[tuple[bytes, bytes | None]]](list)
     for move in moves:
         by_ttl[move.write.ttl_s] += _taken(place, move, holders)
@@ -79,13 +79,18 @@ def _freed(move: _Move, holders: Holders) -> Iterator[tuple[bytes, bytes | None]
             holders[entry] = None
 
 
-async def _forget_orphans(tr: Transaction, place: Place, moves: list[_Move], holders: Holders) -> None:
-    """Free the wanted entries that point to another record, which does not own them."""
+def _wanted(moves: list[_Move]) -> list[tuple[Spec, bytes, bytes]]:
+    return [(move.spec, entry, move.write.key) for move in moves for entry in move.new]
+
+
+async def forget_orphans(
+    tr: Transaction, place: Place, wanted: list[tuple[Spec, bytes, bytes]], holders: Holders
+) -> None:
+    """Of some entries and the keys that want them, free those that point to another record which does not own them."""
     held = [
-        (move.spec, entry, key)
-        for move in moves
-        for entry in move.new
-        if (holder := holders.get(entry)) and (key := pointed(holder)) != move.write.key
+        (spec, entry, pointed(holder))
+        for spec, entry, key in wanted
+        if (holder := holders.get(entry)) and pointed(holder) != key
     ]
     records = await tr.get_many([place.records + key for _, _, key in held]) if held else []
     for (spec, entry, key), stored in zip(held, records, strict=True):

@@ -157,6 +157,17 @@ def test_older_code_maintains_an_index_on_a_list_that_it_does_not_know(db, annot
     assert new.check(db) == []
 
 
+def test_list_whose_items_have_changed_their_type_needs_a_rewrite(db):
+    """Python takes [True] for [1], but an index does not."""
+    old, new = (make_dataclass("Thing", [("id", int), ("flags", list[each])]) for each in (int, bool))
+    before, after = (kvorum.Table("thing", cls, key="id") for cls in (old, new))
+    before.prepare(db)
+    before.put(db, old(1, [1]))
+    after.index("flags[]")
+    with pytest.raises(ValueError, match="Rewrite the table first"):
+        after.prepare(db)
+
+
 def test_default_of_a_list_reaches_its_index(db):
     """The other field's default also reaches a record without items."""
     old, _, _ = tracker(db)

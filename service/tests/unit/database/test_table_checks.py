@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 import kvorum
-from kvorum_client.tables import _audit
+from kvorum_client.tables import _audit, _walks
 from tests.unit.database.simulation import simulated
 
 RECORDS = 12
@@ -65,7 +65,7 @@ def damage(db, chance, issue):
             db.delete(entry := chance.choice([unique, tagged]))
             return [("missing", key, (entry[2],))]
         case 4:
-            db.set(entry := chance.choice([unique, tagged]), chance.choice(["no pointer", "14", "1563"]))
+            db.set(entry := chance.choice([unique, tagged]), chance.choice(["no pointer", "14", "1563", "15" * 11_000]))
             return [("wrong", key, (entry[2],))]
         case 5:
             db.set(("issue", "index", "tags[]", "stray", key), db.get(unique))
@@ -112,7 +112,7 @@ def test_duplicate_is_reported_and_left_to_the_program(db):
     assert (by_number.get(db, "s3cret").id, issues.check(db)) == (1, [])
 
 
-@pytest.mark.parametrize("key", [("1",), (1.5,), (1, "note")])
+@pytest.mark.parametrize("key", [("1",), (1.5,), (1, "note"), ()])
 def test_error_for_a_key_that_no_record_can_have_spares_the_record_that_looks_like_it(db, key):
     """The table's own delete would refuse that key."""
     issues, *_ = filled(db, Issue(1, "a", []))
@@ -120,6 +120,48 @@ def test_error_for_a_key_that_no_record_can_have_spares_the_record_that_looks_li
 
     (problem,) = issues.check(db)
     assert "the database's own delete" in problem.reason
+
+
+@pytest.mark.parametrize(
+    "stray",
+    [
+        (("record", 1, "note"), "ends a batch"),
+        (("walk", "unique", "number"), "1503"),
+        (("walk", "defaults"), "ff 0"),
+        (("unique", "number", "n2"), "1503"),
+    ],
+)
+def test_stray_key_keeps_no_record_out_of_a_new_index(db, monkeypatch, stray):
+    """Neither the position of the filling nor its entries depend on it."""
+    monkeypatch.setattr(_walks, "BATCH_RECORDS", 3)
+    plain = kvorum.Table("issue", Issue, key="id")
+    plain.prepare(db)
+    plain.put_many(db, [Issue(key, f"n{key}", []) for key in range(5)])
+    db.set(("issue", *stray[0]), stray[1])
+
+    assert filled(db)[1].count(db) == 5
+
+
+def test_entry_of_a_deleted_duplicate_does_not_stop_the_filling(db, monkeypatch):
+    """A plain delete has left that entry."""
+    monkeypatch.setattr(_walks, "BATCH_RECORDS", 1)
+    plain = kvorum.Table("issue", Issue, key="id")
+    plain.prepare(db)
+    plain.put_many(db, [Issue(1, "a", []), Issue(2, "a", [])])
+    with pytest.raises(kvorum.DuplicateError):
+        filled(db)
+    db.delete(("issue", "record", 1))
+
+    assert filled(db)[1].get(db, "a").id == 2
+
+
+@pytest.mark.parametrize("value", [b"\xff", b"[]", b"{}", b'{"format": 1, "key": "id", "indexes": [7]}'])
+def test_damaged_definition_is_named(db, value):
+    """No call guesses at the indexes."""
+    issues, *_ = filled(db)
+    db.with_codec("bytes").set(("issue", "definition"), value)
+    with pytest.raises(kvorum.InvalidRequestError, match="definition of the table 'issue' is damaged"):
+        issues.check(db)
 
 
 @pytest.mark.parametrize("ttl", [None, 3600])
