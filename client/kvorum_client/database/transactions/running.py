@@ -6,7 +6,7 @@ import contextlib
 import os
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum_client.errors import TransactionClosedError
 
@@ -43,13 +43,23 @@ def running(tr: Any) -> Iterator[None]:
             _present.set(before)
 
 
+class _Outside(contextlib.ExitStack):
+    def __enter__(self) -> None:  # type: ignore[override]
+        self.enter_context(running(None))
+
+    def __call__(self, _function: object) -> NoReturn:
+        """The body of a coroutine or a generator would run only after the block."""
+        msg = "outside_transaction is no decorator: write `with kvorum.outside_transaction():` inside the function"
+        raise TypeError(msg)
+
+
 def outside_transaction() -> contextlib.AbstractContextManager[None]:
     """
     Return a context manager, in which calls of tasks, schedules and queues don't join the running transaction.
 
     They take effect at once, stay after a rollback, and are repeated when the transaction's function runs again.
     """
-    return running(None)
+    return _Outside()
 
 
 def given_or_running(tr: Any, kind: type = object) -> Any:
@@ -60,7 +70,8 @@ def given_or_running(tr: Any, kind: type = object) -> Any:
         msg = f"this call belongs to a transaction whose function has raised; {WAY_OUT}"
         raise TransactionClosedError(msg)
     if call.tr is not None and not isinstance(call.tr, kind):
-        msg = f"a blocking transaction takes only blocking calls, and an async one only async calls; {WAY_OUT}"
+        msg = "in an async transaction, write `await task.aenqueue(...)`, or use the other async calls and AsyncQueue"
+        msg += f"; a blocking transaction takes only blocking calls; {WAY_OUT}"
         raise TypeError(msg)
     return call.tr
 

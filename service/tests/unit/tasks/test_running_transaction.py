@@ -90,6 +90,12 @@ def test_call_outside_of_the_transaction_stays(shop):
     assert shop.bank.stats().waiting == 2
 
 
+def test_outside_transaction_is_no_decorator():
+    """It would end before the body of an async function begins."""
+    with pytest.raises(TypeError, match="inside the function"):
+        kvorum.outside_transaction()(asyncio.sleep)
+
+
 @pytest.mark.parametrize("in_a_pool", [False, True])
 def test_job_is_undone_with_its_joined_function(shop, in_a_pool):
     """The caller's own job stays."""
