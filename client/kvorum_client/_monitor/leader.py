@@ -338,6 +338,10 @@ class LeaderTracker:
         self.reconsider()
         return True
 
+    def shares_cluster(self, other: LeaderTracker) -> bool:
+        """Whether both have last heard of the same cluster."""
+        return self._identity.cluster_id is not None and self._identity.cluster_id == other._identity.cluster_id
+
     def take_from(self, other: LeaderTracker) -> None:
         """Know the members that a tracker on another loop knows: the given addresses may be gone."""
         self._identity = copy.copy(other._identity)

@@ -17,19 +17,19 @@ class Identity:
     """What one client knows of its cluster."""
 
     def __init__(self) -> None:
-        self._cluster_id: str | None = None
+        self.cluster_id: str | None = None
 
     def learn(self, status: NodeStatus) -> bool:
         """Take in what was said at a given address; whether it is another cluster than before, as after a restore."""
-        before, self._cluster_id = self._cluster_id, status.cluster_id or self._cluster_id
-        return before not in (None, self._cluster_id)
+        before, self.cluster_id = self.cluster_id, status.cluster_id or self.cluster_id
+        return before not in (None, self.cluster_id)
 
     def objection(self, status: NodeStatus) -> str:
         """Why a discovered node must not be used now; empty if it may."""
-        if self._cluster_id is None:
+        if self.cluster_id is None:
             return "no given address has said yet which cluster this is"
         if not status.cluster_id:
             return "it has not joined a cluster yet"
-        if status.cluster_id != self._cluster_id:
+        if status.cluster_id != self.cluster_id:
             return "it belongs to another cluster than the given addresses"
         return ""

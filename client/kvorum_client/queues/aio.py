@@ -52,6 +52,9 @@ class AsyncQueue:
             event loop or holds the GIL.
     """
 
+    _joins: type = AsyncTransaction
+    """The kind of running transaction that it takes. `Queue` sets the blocking one."""
+
     def __init__(
         self, db: AsyncDatabase, name: str, *, attempts: int = 5, backoff: Seconds = 1.0, ttl: Seconds = 10.0
     ) -> None:
@@ -106,13 +109,22 @@ class AsyncQueue:
         self, tr: AsyncTransaction | None, name: str, step: Callable[[Transaction], Coroutine[Any, Any, T]]
     ) -> Coroutine[Any, Any, T]:
         """Do a step in the caller's transaction, which does not commit if ``await`` is forgotten; or in a new one."""
-        if (tr := _joined(tr)) is None:
+        if (tr := _joined(tr, self._joins)) is None:
             return self.db.client.run(step)
         must_be(tr, AsyncTransaction, "tr must be the transaction that db.run passes to its function")
-        if not self.db.client.owns(tr.client):
-            msg = f"the transaction and the queue must come from the same call of connect; {WAY_OUT}"
+        work = step(tr.client) if self.db.client.owns(tr.client) else self._as_guest(tr.client, step)
+        return must_be_awaited(tr, f"queue.{name}", work)
+
+    async def _as_guest[T](self, tr: Transaction, step: Callable[[Transaction], Coroutine[Any, Any, T]]) -> T:
+        """Do a step in a transaction of another ``connect``, such as a task's."""
+        own = self.db.client.caller
+        if not own.nodes.shares_cluster(tr.caller.nodes):
+            for caller in own, tr.caller:  # either may be new, or have been idle since a restore
+                await caller.read_version("read_index")
+        if not own.nodes.shares_cluster(tr.caller.nodes):
+            msg = f"the transaction is of another database than the queue; {WAY_OUT}"
             raise ValueError(msg)
-        return must_be_awaited(tr, f"queue.{name}", step(tr.client))
+        return await step(tr)
 
     @inspect.markcoroutinefunction
     def put(
@@ -257,9 +269,9 @@ class AsyncQueue:
         return await self.db.client.run(partial(step, at_quota=True))
 
 
-def _joined(tr: AsyncTransaction | None) -> Any:
+def _joined(tr: AsyncTransaction | None, kind: type) -> Any:
     """The given or the running transaction. A blocking queue does its steps here too."""
-    found = given_or_running(tr)
+    found = given_or_running(tr, kind)
     return getattr(found, "transaction", found) if tr is None else tr
 
 

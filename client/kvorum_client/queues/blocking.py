@@ -33,6 +33,7 @@ class Queue:
     ) -> None:
         self._bridge = Bridge(db)
         self._queue = AsyncQueue(self._bridge.db, name, attempts=attempts, backoff=backoff, ttl=ttl)
+        self._queue._joins = Transaction  # noqa: SLF001 - one class in two faces
         self.db = db
         self.name = name
 
@@ -189,4 +190,7 @@ class Schedule:
 
 
 def _inner(tr: Transaction | None) -> Any:
-    return tr.transaction if isinstance(tr, Transaction) else tr
+    if tr is None:
+        return None
+    must_be(tr, Transaction, "tr must be the transaction of a blocking db.run; in async code, use AsyncQueue")
+    return tr.transaction

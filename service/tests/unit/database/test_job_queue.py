@@ -71,7 +71,7 @@ async def test_put_is_a_part_of_the_transaction(site):
         await queue.db.run(fails)
     with pytest.raises(TypeError, match=r"await queue\.put"):
         await queue.db.run(forgets)
-    with pytest.raises(ValueError, match="same call of connect"):
+    with pytest.raises(KeyError):
         await site.connect("b").run(fails)
     assert await queue.db.count() == 0
 

@@ -163,6 +163,27 @@ def test_task_and_handler_enqueue_with_their_transactions(shop):
     assert shop.bank.stats().waiting == 3
 
 
+def test_async_task_puts_into_a_queue_with_its_commit(tmp_path):
+    """The queue is of another connect. A blocking call is refused, and the error names the async one."""
+    with kvorum.connect(url := f"file:{tmp_path}/db?timeout=60") as db:
+        app, mail = kvorum.Tasks(db), kvorum.Queue(db, "mail")
+        queue = kvorum.AsyncQueue(kvorum.connect_async(url), "mail")
+
+        @app.task(attempts=1)
+        async def order(tr, *, is_covered):
+            await queue.put("thanks")
+            tr.set("share", 1 / is_covered)
+            for call in lambda: mail.put(1), lambda: mail.put(1, tr=tr), lambda: order.enqueue(is_covered=0):
+                with pytest.raises(TypeError, match="AsyncQueue"):
+                    call()
+            await queue.db.close()
+
+        order.enqueue(is_covered=0)
+        order.enqueue(is_covered=1)
+        assert [job.error_type for job in EagerWorker().run(app)] == ["builtins.ZeroDivisionError", None]
+        assert mail.stats().waiting == 1
+
+
 def test_job_that_cancels_itself_writes_nothing(shop):
     """It ends once, as cancelled."""
 
