@@ -88,7 +88,8 @@ with kvorum.connect(sys.argv[1]) as db:
 
     flags = asyncio.run(load())
     db.set(("flag", 1), True)
-    assert asyncio.run(asyncio.sleep(0, len(flags))) == 1
+    while not flags:  # no other greenlet gets a turn
+        pass
 try:
     kvorum.connect("memory:")
 except kvorum.KvorumError as problem:

@@ -15,7 +15,7 @@ from kvorum_client.database.watches import mirror_thread
 from kvorum_client.database.watches.changes import watched_range
 from kvorum_client.database.watches.mirror_feed import Feed, Source
 from kvorum_client.database.watches.mirror_snapshot import MISSING, MirrorSnapshot
-from kvorum_client.errors import ClientClosedError, UnavailableError
+from kvorum_client.errors import UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_idl.clock import monotonic
 
@@ -33,8 +33,7 @@ FORK_CHECK_S: Final = 0.001
 class BaseMirror(Mapping[Any, Any]):
     """The reads of both kinds of mirror."""
 
-    _has_moved = False
-    """Whether its feed runs in `mirror_thread`, with the twin of its client."""
+    _begins_moved = False
 
     def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int, wait: Seconds | None = None) -> None:
         if type(max_bytes) is not int or max_bytes <= 0:
@@ -43,7 +42,13 @@ class BaseMirror(Mapping[Any, Any]):
         begin, end = watched_range(db.space, start, prefix)
         self._wait_s, self._checked_at = timeout_of(wait), -math.inf
         self._client = db.client
-        self._adopt(Feed(db, WatchRange(begin, end), max_bytes))
+        self._has_moved = self._begins_moved and isinstance(db.client, OwnedClient)
+        """Whether its feed runs in `mirror_thread`, with the twin of its client."""
+        self._adopt(Feed(db, self._twin if self._has_moved else db.client, WatchRange(begin, end), max_bytes))
+
+    @property
+    def _twin(self) -> OwnedClient:
+        return cast("OwnedClient", self._client).twin
 
     def _adopt(self, feed: Feed) -> None:
         self._feed, self._finalizer = feed, weakref.finalize(self, feed.close)
@@ -51,7 +56,7 @@ class BaseMirror(Mapping[Any, Any]):
 
     def _resume(self) -> None:
         """The feed may have stood still for hours, so the first read after that waits for newer data."""
-        if self._feed.loop is not None and (self._feed.is_stranded or self._feed.is_inherited):
+        if self._feed.loop is not None and (self._feed.is_adrift or self._feed.is_inherited):
             self._catch_up()
 
     def _catch_up(self) -> None:
@@ -71,12 +76,12 @@ class BaseMirror(Mapping[Any, Any]):
 
     async def _after_move(self, step: Callable[[Feed], Awaitable[None]]) -> None:
         """In `mirror_thread`."""
+        self._twin.caller.points = self._client.caller.points
+        self._twin.caller.nodes.take_from(self._client.caller.nodes)
         if not self._has_moved:
-            twin = cast("OwnedClient", self._client).twin
-            twin.caller.points = self._client.caller.points
             self._finalizer.detach()
             self._has_moved = True
-            self._adopt(self._feed.hand_over(twin))
+            self._adopt(self._feed.hand_over(self._twin))
         await step(self._feed)
 
     def _state(self) -> MirrorSnapshot | Exception:
@@ -162,6 +167,7 @@ class AsyncMirror(BaseMirror):
     ``await`` or ``async with`` loads the mirror.
     """
 
+    _begins_moved = True  # the program's loop may pause or end at any time
     __hash__ = object.__hash__  # `asyncio.gather` and `as_completed` hash what they await
 
     def __await__(self) -> Generator[Any, None, Self]:
@@ -179,10 +185,6 @@ class AsyncMirror(BaseMirror):
         await self._await(Feed.refresh)
 
     async def _await(self, step: Callable[[Feed], Awaitable[None]]) -> None:
-        if not (self._has_moved or (self._feed.is_stranded and self._may_move())):
-            try:
-                return await step(self._feed)
-            except ClientClosedError:
-                if not self._has_moved:  # else a read has moved it meanwhile
-                    raise
+        if not self._may_move():
+            return await step(self._feed)
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._after_move(step), mirror_thread.loop()))

@@ -14,7 +14,6 @@ import math
 import os
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from kvorum_client._base.inline import here
 from kvorum_client._base.outage import PAUSE_S, Outage, outlasted
 from kvorum_client._calls.batches import key_pages
 from kvorum_client._calls.points import in_one_term
@@ -47,8 +46,6 @@ FORK_SILENCE_S: Final = 2.0
 """A child's first read gives up on a cluster that is silent, or has no leader, for so long."""
 FORK_REFUSED_S: Final = 0.25
 """The same if no address takes a connection. One address may lead to several nodes, so it gets a few tries."""
-PAUSED_S: Final = 3.0
-"""A program's event loop that has not run for about so long cannot keep a mirror current."""
 
 running: Final[set[object]] = set()
 """In a forked child also the parent's tasks: collecting those would close the parent's connections."""
@@ -65,11 +62,8 @@ class Source(Protocol):
 class Feed:
     """See the module text."""
 
-    def __init__(self, db: Source, span: WatchRange, max_bytes: int) -> None:
-        self._db, self._span, self._max_bytes = db, span, max_bytes
-        self._client = db.client
-        self._ran_at = math.inf
-        """When its loop was last seen to run, if that is a loop of the program."""
+    def __init__(self, db: Source, client: KvorumClient, span: WatchRange, max_bytes: int) -> None:
+        self._db, self._client, self._span, self._max_bytes = db, client, span, max_bytes
         self._process = self._settled_in = os.getpid()
         """Where its tasks run, and where it was refreshed last or has given that up."""
         self._leader_answered_in: int | None = None
@@ -101,13 +95,6 @@ class Feed:
         return not self.closed and (has_ended or self._process != os.getpid())
 
     @property
-    def is_stranded(self) -> bool:
-        """Whether its loop is that of a parent process, has ended, or has paused."""
-        if self.closed or (loop := self.loop) is None:
-            return False
-        return self._process != os.getpid() or not loop.is_running() or loop.time() > self._ran_at + PAUSED_S
-
-    @property
     def is_inherited(self) -> bool:
         """Whether its snapshot is from a parent process or another feed, and `refresh_after_fork` has yet to end."""
         return not self.closed and self._settled_in != os.getpid()
@@ -136,7 +123,7 @@ class Feed:
     def hand_over(self, client: KvorumClient) -> Feed:
         """End, and return a feed that goes on on the running loop. To that feed, it is as after a fork."""
         heir = copy.copy(self)
-        vars(heir).update(_client=client, _ran_at=math.inf, _process=0, _settled_in=0, _leader_answered_in=None)
+        vars(heir).update(_client=client, _process=0, _settled_in=0, _leader_answered_in=None)
         heir.resume()
         self._end()
         return heir
@@ -187,13 +174,6 @@ class Feed:
             self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
             self._keeper.add_done_callback(self._keeper_ended)
             running.add(self)
-            if here.runs is None and self._client is self._db.client:  # on a loop of the program
-                self._note_running(self._keeper)
-
-    def _note_running(self, keeper: asyncio.Task[None]) -> None:
-        if not keeper.done():
-            self._ran_at = keeper.get_loop().time()
-            keeper.get_loop().call_later(PAUSED_S / 3, self._note_running, keeper)
 
     def _keeper_ended(self, keeper: asyncio.Task[None]) -> None:
         """A loop that cancels all tasks is mostly about to close, and would abandon new ones. So wait and see."""

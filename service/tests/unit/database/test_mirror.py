@@ -462,75 +462,31 @@ def test_clear_looks_only_at_its_neighbours(db):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("loops", ["end", "pause"])
-@pytest.mark.parametrize("first", ["read", "read without a loop", "refresh"])
-def test_async_mirror_outlives_its_loop(monkeypatch, tmp_path, loops, first):
-    """Already the first read is current. The mirror then follows without any loop, and ends with its database."""
-    monkeypatch.setattr(mirror_feed, "FORK_SILENCE_S", 60)
-    monkeypatch.setattr("kvorum_client.database.watches.mirror.FORK_CHECK_S", 0)
+@pytest.mark.parametrize("loops", ["end", "pause", "block"])
+def test_async_mirror_needs_no_loop_of_the_program(tmp_path, loops):
+    """It follows although nothing reads it, and ends with its database."""
     db = kvorum.connect_async(url := f"file:{tmp_path}/db?timeout=60")
     mirror = db.mirror()
 
-    async def load():
-        await db.set("k", 0)
-        await mirror
+    def follows(number):
+        writer.set("k", number)
+        until(lambda: mirror._feed.state.get("k") == number)
 
     async def view():
-        if first == "refresh":
-            await mirror.refresh()
-        return mirror["k"]
+        await mirror
+        if loops == "block":
+            follows(0)
 
-    with asyncio.Runner() as runner:
+    with asyncio.Runner() as runner, kvorum.connect(url) as writer:
         run = asyncio.run if loops == "end" else runner.run
-        run(load())
-        with kvorum.connect(url) as writer:
-            writer.set("k", 1)
-            monkeypatch.setattr(mirror_feed, "PAUSED_S", 0)
-            assert (mirror["k"] if first == "read without a loop" else run(view())) == 1
-            writer.set("k", 2)
-            until(lambda: mirror["k"] == 2)
-            writer.set("k", 3)
-            run(mirror.refresh())
-            assert mirror["k"] == 3
+        for number in 1, 2:
+            run(view())
+            follows(number)
+        writer.set("k", 3)
+        run(mirror.refresh())
+        assert mirror["k"] == 3
         run(db.close())
     until(lambda: not mirror.loaded)
-
-
-@simulated
-async def test_async_mirror_stays_on_a_loop_that_runs(site):
-    """It needs no second connection there."""
-    mirror = await site.connect("program").mirror()
-    for _ in range(4):
-        await asyncio.sleep(2.3)
-        assert not mirror._feed.is_stranded
-
-
-@pytest.mark.slow
-def test_read_while_the_loop_ends_starts_no_task(monkeypatch):
-    """`asyncio.run` has cancelled all tasks by then, and would abandon new ones."""
-    monkeypatch.setattr("kvorum_client.database.watches.mirror.FORK_CHECK_S", 0)
-    db, read = kvorum.connect_async("memory:?timeout=60"), []
-    mirror = db.mirror()
-
-    async def say_goodbye():
-        try:
-            await asyncio.Event().wait()
-        finally:
-            await asyncio.wait([keeper := mirror._feed._keeper])
-            value = mirror["k"]
-            await asyncio.sleep(0)
-            read.append((value, mirror._feed._keeper is keeper))
-
-    async def main():
-        await db.set("k", 1)
-        await mirror
-        task = asyncio.create_task(say_goodbye())
-        await asyncio.sleep(0)
-        return task
-
-    asyncio.run(main())
-    asyncio.run(db.close())
-    assert read == [(1, True)]
 
 
 @pytest.mark.slow
