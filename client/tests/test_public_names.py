@@ -27,6 +27,7 @@ def test_every_type_that_a_call_returns_or_raises_is_public():
     returned = {name for call in calls for name in re.findall(r"\b[A-Z]\w+", call.__annotations__["return"])}
     assert {"Lock", "AsyncLease", "Changes"} <= returned
     standard = {"Any", "AsyncGenerator", "Callable", "Coroutine", "Iterator", "None", "Self", "Task"}
+    standard |= {"AbstractContextManager"}
     raised = {name for name in vars(errors) if name.endswith("Error")}
     assert not (returned | raised) - standard - {"Key", "Record"} - {*kvorum.__all__}  # aliases of built-in types
 

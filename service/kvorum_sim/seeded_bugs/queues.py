@@ -46,7 +46,12 @@ BUGS: Final = (
         "job fails without its writes",
         0,
         "A failure that was given a transaction commits alone.",
-        (Edit("kvorum_client.queues.aio:AsyncQueue.fail", (("handled = claim", "tr, handled = None, claim"),)),),
+        (
+            Edit(
+                "kvorum_client.queues.aio:AsyncQueue.fail",
+                (('self._within(tr, "fail", ', "self.db.client.run("), ("if tr is not None:", "if False:")),
+            ),
+        ),
         kinds=("downtime",),
     ),
     Bug(
