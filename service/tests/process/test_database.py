@@ -385,13 +385,14 @@ def test_closed_watch_ends_in_another_thread(url: str, pause_s: float) -> None:
 
 
 def test_large_clear_says_what_it_deleted(url: str) -> None:
-    """A copy that follows may not drop what is left."""
+    """A watcher gets a delete for each key."""
     with kvorum.connect(url) as db:
         for part in range(3):
             db.run(lambda tr, part=part: [tr.set(("u", part, number), 1) for number in range(500)])
         changes = db.watch()
         db.clear("u")
-        assert next(changes) == ("u", None, False, True)
+        deleted = [kvorum.Change(("u", part, number), None) for part in range(3) for number in range(500)]
+        assert [next(changes) for _ in deleted] == deleted
 
 
 def test_add_refuses_what_is_no_integer(url: str) -> None:

@@ -90,7 +90,9 @@ async def test_every_node_counts_jobs_and_goes_on_without_the_leader(make_cluste
 
     def is_deserted(page):
         workers = page.by("kvorum_queue_workers", "kind")
-        return (workers, page.waiting("kind")) == ({"tasks": 0, "queue": 0}, {"tasks": 2, "queue": 2})
+        dead = page.by(JOBS, "kind", state="dead")  # the task that was running had a single attempt
+        states = page.waiting("kind"), dead
+        return workers == {"tasks": 0, "queue": 0} and states == ({"tasks": 1, "queue": 2}, {"tasks": 2, "queue": 1})
 
     for node in cluster.nodes:
         await scrape(node, is_deserted)
