@@ -78,6 +78,12 @@ def _fork(arguments: Sequence[str], after: Callable[[], object] = bool) -> int:
         os._exit(1)
 
 
+def _pass(gate: int) -> None:
+    """Wait until the gate opens. With the pipe left open, the worker would spawn children, which are not traced."""
+    os.read(gate, 1)
+    os.close(gate)
+
+
 class Counting:
     """The processes, and what each call has cost them."""
 
@@ -92,7 +98,7 @@ class Counting:
             pid = _fork(["serve", *node.arguments])
             self._roles[pid] = "followers" if node.node_id else "leader"
         gate, self._opener = os.pipe()
-        self._roles[_fork(["worker", "priced:app", "--concurrency", "2"], lambda: os.read(gate, 1))] = "parent"
+        self._roles[_fork(["worker", "priced:app", "--concurrency", "2"], lambda: _pass(gate))] = "parent"
         time.sleep(SETTLE_S)
         while not is_settled([node.status() for node in self.cluster.nodes]):
             time.sleep(SETTLE_S)
