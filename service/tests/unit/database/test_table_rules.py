@@ -325,15 +325,17 @@ def sorted_json(value):
 @pytest.mark.extended(after=2)
 @pytest.mark.parametrize("seed", range(20))
 def test_random_classes_keep_the_rules(seed):
-    """Each message of the judge begins with the number of its rule."""
-    seen = set()
+    """Each message of the judge begins with the number of its rule. A seed goes on until it has met the usual cases."""
+    unseen = {"unchanged", "unknown", "unreadable"}
     with kvorum.connect("memory:") as db:
-        for number in range(seed * CLASSES_OF_A_SEED, (seed + 1) * CLASSES_OF_A_SEED):
-            judge = Judge(db / number, number)
+        for count in range(3 * CLASSES_OF_A_SEED):
+            judge = Judge(db / count, seed * CLASSES_OF_A_SEED + count)
             judge.run()
-            seen |= judge.seen
+            unseen -= judge.seen
+            if not unseen and count + 1 >= CLASSES_OF_A_SEED:
+                break
 
-    assert seen >= {"unchanged", "unknown", "unreadable"}
+    assert not unseen
 
 
 @dataclasses.dataclass
