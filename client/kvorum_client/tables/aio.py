@@ -353,8 +353,10 @@ def _ttl_s(ttl: Seconds | None) -> float | None:
 
 
 def _read[T](db: _ReadSource, work: Callable[[Reads], Awaitable[T]]) -> Coroutine[Any, Any, T]:
-    """Do the reads of a call in one transaction, or through the snapshot of one."""
-    if isinstance(db, _Source):
+    """Do the reads of a call at one version. Outside a transaction nothing commits, so nothing can conflict."""
+    if isinstance(db, AsyncDatabase):
+        return db.client.run(lambda tr: work(tr.snapshot))
+    if isinstance(db, AsyncTransaction):
         return _in_transaction(db, work, is_snapshot=False)
     return _in_transaction(db._whole, work, is_snapshot=True)
 

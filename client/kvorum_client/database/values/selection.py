@@ -69,6 +69,8 @@ class Selection:
         """The selected keys or pairs. ``read(begin, end, limit=, reverse=)`` gives those of one span."""
         if not self._types:
             return read(*self.stored, limit=limit, reverse=reverse)
+        if limit is None:
+            return self._by_value(read, self._space.range(self._start), None, reverse=reverse)
         return self._pages(read, limit, reverse=reverse)
 
     async def listed[T](self, get: Callable[..., Awaitable[list[T]]], *, limit: int | None, reverse: bool) -> list[T]:
@@ -82,15 +84,10 @@ class Selection:
         return [each async for page in self.pages(read, limit=limit, reverse=reverse) for each in page]
 
     async def count(self, count: Callable[[bytes, bytes], Awaitable[int]]) -> int:
-        """How many keys `pages` gives. ``count(begin, end)`` counts those of one span."""
-        if not self._types:
-            return await count(*self.stored)
-        spans = self.spans()
-        if len(spans) <= 2 and self.stored in spans:  # a key there has the type of the bounds
-            return await count(*self.stored) or sum([await count(*each) for each in spans if each != self.stored])
-        return sum([await count(*each) for each in spans])
+        """How many keys are selected. ``count(begin, end)`` counts those of one span."""
+        return sum([await count(*each) for each in self.spans()])
 
-    async def _pages(self, read: Callable[..., Any], left: int | None, *, reverse: bool) -> AsyncIterator[list[Any]]:
+    async def _pages(self, read: Callable[..., Any], left: int, *, reverse: bool) -> AsyncIterator[list[Any]]:
         """Read the stored span, as long as its keys have the types of the bounds. Else go on by value."""
         low, high = self._space.range(self._start)
         stands = False
@@ -102,7 +99,7 @@ class Selection:
                 if not (stands := self._are_alike(first, last)):
                     break
                 low, high = (low, last) if reverse else (last + b"\x00", high)
-                left = left and left - len(page)
+                left -= len(page)
                 yield page
         if not stands:
             async for page in self._by_value(read, (low, high), left, reverse=reverse):
@@ -111,7 +108,8 @@ class Selection:
     async def _by_value(
         self, read: Callable[..., Any], rest: Span, left: int | None, *, reverse: bool
     ) -> AsyncIterator[list[Any]]:
-        spans = [self.stored] if await self._resumes(read, reverse=reverse) else self.spans()
+        may_resume = left is not None or not reverse  # backwards, only the limit tells a page from a bound
+        spans = [self.stored] if may_resume and await self._resumes(read, reverse=reverse) else self.spans()
         for span in sorted(_common(spans, [rest]), reverse=reverse):
             async for page in read(*span, limit=left, reverse=reverse):
                 yield page

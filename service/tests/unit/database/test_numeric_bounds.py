@@ -79,6 +79,22 @@ def test_clear_takes_both_types_by_value(db):
     assert [price for _, price in db.keys("price")] == ["none", 5, 20, 9.5, 20.5]
 
 
+@pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
+def test_reads_without_a_limit_give_what_clear_deletes(db, shape):
+    """So a program that archives a range and then clears it loses no key of either type."""
+    chance = random.Random(3)
+    for _ in range(15):
+        db.set_many({shape(*chance.choices(NUMBERS, k=2)): 1 for _ in range(30)})
+        bounds, before = some_bounds(chance, shape), [*db.keys("k")]
+        forwards, backwards = [*db.keys("k", **bounds)], [key for key, _ in db.items("k", reverse=True, **bounds)]
+        count = db.count("k", **bounds)
+
+        db.clear("k", **bounds)
+
+        assert forwards == backwards[::-1] == between(before, **bounds), bounds
+        assert count == len(forwards) == len(before) - db.count("k"), bounds
+
+
 def test_open_range_leaves_out_the_other_types_lower_keys(db):
     """All floats are stored after the bound."""
     db.set_many({("price", price): 1 for price in (5, 15, 0.5, 12.5)})
@@ -118,15 +134,14 @@ async def listed(items):
 
 
 @simulated
-async def test_read_that_finds_its_own_type_takes_one_request(site):
+async def test_page_that_finds_its_own_type_takes_one_request(site):
     """Whichever bounds it has."""
     db, counter = await connect(site, "A")
     await db.set_many({("k", number): 1 for number in range(30)})
     both = {"begin": ("k", 10), "end": ("k", 20)}
     for bounds in both, {"begin": ("k", 10)}, {"end": ("k", 20)}, {"begin": ("k", 10, None)}:
-        assert await counter.of(listed(db.items("k", **bounds))) == ["getRange"]
-        assert await counter.of(listed(db.keys("k", **bounds))) == ["getKeys"]
-    assert await counter.of(db.count("k", **both)) == ["getKeys"]
+        assert await counter.of(listed(db.items("k", limit=50, **bounds))) == ["getRange"]
+        assert await counter.of(listed(db.keys("k", limit=50, **bounds))) == ["getKeys"]
 
 
 @pytest.mark.parametrize("read", ["count", "items"])
