@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._errors import UnreadableRecordError
 from kvorum_client.tables._order import sort_key
 from kvorum_client.tables._pages import Page
 from kvorum_client.tables._rows import Row, is_intact
@@ -17,6 +16,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum_client.tables._checks import Checks
+    from kvorum_client.tables._errors import UnreadableRecordError
     from kvorum_client.tables._stored import Place, Spec
 
 KEY_TYPES: Final = (str, int, UUID)
@@ -34,7 +34,8 @@ class Reading[R]:
 
     def page(self, found: Iterable[Found], cursor: str | None = None, *, skips: bool = False) -> Page[R]:
         """The records that exist. With ``skips``, the page lists the unreadable ones."""
-        records, errors = list[R](), list[UnreadableRecordError]()
+        records: list[R] = []
+        errors: list[UnreadableRecordError] = []
         for entry, key, stored in found:
             if stored is None:
                 continue
@@ -52,7 +53,7 @@ class Reading[R]:
 
     def each(self, found: Iterable[tuple[bytes, bytes | None]]) -> list[R | None]:
         """The record or None for each pair of a packed key and its stored value."""
-        records = list[R | None]()
+        records: list[R | None] = []
         for key, stored in found:
             try:
                 records.append(None if stored is None else self.record(key, stored))

@@ -74,8 +74,8 @@ class Records[R]:
 
     def checks(self, stored: Iterable[Spec] = ()) -> Checks[R]:
         """What a read checks. Of the stored indexes, the filled ones count that the program defines."""
-        own = [spec.fields for spec in stored if spec.filled and spec.name in self.specs]
-        if (fields := frozenset[str]().union(*own)) not in self._checks:
+        fields = frozenset([path for spec in stored if spec.filled and spec.name in self.specs for path in spec.fields])
+        if fields not in self._checks:
             self._checks[fields] = Checks(self.shape, fields)
         return self._checks[fields]
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import json
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -127,9 +126,9 @@ class Shape[R]:
 
     def dump(self, record: R, warnings: Literal["none", "error"] = "none") -> dict[str, Any]:
         """The fields of a record as JSON has them. ``warnings`` are about values that don't fit their annotations."""
-        dump = functools.partial(self._serializer.to_python, record, by_alias=False, round_trip=True, warnings=warnings)
+        dump = self._serializer.to_python
         try:
-            fields: dict[str, Any] = dump(mode="json")
+            fields: dict[str, Any] = dump(record, mode="json", by_alias=False, round_trip=True, warnings=warnings)
         except UnicodeDecodeError:
-            fields = shown(dump(mode="python"))
+            fields = shown(dump(record, mode="python", by_alias=False, round_trip=True, warnings=warnings))
         return fields

@@ -54,7 +54,7 @@ async def write(
     await _read_holders(tr, contested, holders)
     freed = [each for move in moves if move.old for each in _freed(move, holders)]
     await forget_orphans(tr, place, _wanted(contested), holders)
-    by_ttl = defaultdict[float | None, list[tuple[bytes, bytes | None]]](list)
+    by_ttl: defaultdict[float | None, list[tuple[bytes, bytes | None]]] = defaultdict(list)
     for move in moves:
         by_ttl[move.write.ttl_s] += _taken(place, move, holders)
     _send(tr, place, writes, freed, by_ttl)
