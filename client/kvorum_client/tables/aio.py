@@ -216,9 +216,9 @@ class AsyncTable[R]:
 
     @transactional
     async def _delete[T](self, tr: AsyncTransaction, keys: list[list[bytes]], result: Callable[[int], T]) -> T:
-        place = self._place(tr)
+        place, decode = self._place(tr), self._records.shape.decode
         defined, found = await _look_up(tr.client.get_many, place, keys)
-        writes = {key: Write(key, Row.decode(stored), None) for key, stored in found if stored is not None}
+        writes = {key: Write(key, decode(stored), None) for key, stored in found if stored is not None}
         await _writing.write(tr.client, place, place.defined(defined).indexes.values(), [*writes.values()], {})
         return result(len(writes))
 
