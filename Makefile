@@ -18,10 +18,14 @@ SERVER_READY := $(VENV)/.server-ready
 LOCK := .ci/requirements-dev.lock
 # The newest Python for which rocksdict has a wheel.
 PYTHON_VERSION := $(file < $(dir $(lastword $(MAKEFILE_LIST))).python-version)
-# It builds all environments. `make demo PYTHON=/path/to/python` names another copy of it.
-PYTHON ?= python$(PYTHON_VERSION)
-# What installs the locked libraries into the target's environment. CI sets USE_UV, because uv is much quicker than pip.
-PIP_INSTALL = $(if $(USE_UV),uv pip install --python $(@D)/bin/python,$(@D)/bin/python -m pip install --disable-pip-version-check) --quiet
+# uv finds that Python, or downloads it. `make demo PYTHON=/path/to/python` names a copy of it.
+PYTHON ?= $(PYTHON_VERSION)
+# The machine's uv, unless it is older than Python 3.14; otherwise one that the first environment fetches.
+UV = $(or $(shell uv --version 2>/dev/null | grep -qv '^uv 0\.[0-8]\.' && command -v uv),build/uv)
+# Like pip, uv then trusts the machine's certificates, such as that of a company's proxy.
+export UV_SYSTEM_CERTS ?= true
+# Each environment gets pip too: it downloads source packages, and whoever activates an environment expects it.
+INSTALL = "$(UV)" pip install --quiet --python $(@D)/bin/python pip
 
 # Other environments hold what stays out of .venv. build/NAME has the libraries of .ci/requirements-NAME.lock.
 FRAMEWORKS := build/frameworks
@@ -314,7 +318,7 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 ##@ Generated files
 
 lock: $(READY) ## update the locked versions of all dependencies
-	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
+	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv --without-pip .venv/lock && $(BIN)/python -m pip --python .venv/lock install --quiet pip-tools; }
 	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock .ci/requirements-{frameworks,django,celery,oldest}.lock
 
 docs: $(READY) ## build the documentation site in build/site
@@ -340,26 +344,27 @@ raftos: $(READY) ## install a consensus algorithm that loses data, to try it: kv
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps raftos==0.2.6 msgpack
 	@$(BIN)/python -c 'import raftos'
 
-# venv writes `activate` last, so an environment without that file was interrupted.
+HAS_RIGHT_PYTHON = $(@D)/bin/python -c 'import sys; sys.exit(sys.prefix == sys.base_prefix or "%d.%d" % sys.version_info[:2] != "$(PYTHON_VERSION)")' 2>/dev/null
+NEEDS_PYTHON = { echo "this needs Python $(PYTHON_VERSION): put python$(PYTHON_VERSION) on the PATH, or call make PYTHON=/path/to/python$(PYTHON_VERSION)" >&2; exit 1; }
+
+# python3 runs outside the checkout, where pyenv would insist on the Python of .python-version.
 define create_venv
-@$(PYTHON) -c 'import sys; sys.exit("%d.%d" % sys.version_info[:2] != "$(PYTHON_VERSION)")' 2>/dev/null || { echo "the server needs Python $(PYTHON_VERSION): install it, for example with uv python install $(PYTHON_VERSION), or call make PYTHON=/path/to/python$(PYTHON_VERSION)" >&2; exit 1; }
-@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python$(PYTHON_VERSION)-venv)" >&2; exit 1; }
-@test -x $(@D)/bin/python && test -f $(@D)/bin/activate || { echo "building $(@D) with $(PYTHON)"; $(PYTHON) -m venv $(@D); }
+@test -x "$(UV)" || { echo "fetching uv into $(UV)"; cd / && python3 "$(CURDIR)/.ci/fetch_uv.py" "$(CURDIR)/$(UV)"; }
+@$(HAS_RIGHT_PYTHON) || { echo "building $(@D) with Python $(PYTHON)"; rm -f $(@D)/.*ready; "$(UV)" venv --quiet --no-project --allow-existing --python "$(PYTHON)" $(@D) && $(HAS_RIGHT_PYTHON); } || $(NEEDS_PYTHON)
 endef
 
 $(SERVER_READY): pyproject.toml $(LOCK)
 	$(create_venv)
 	@echo "installing kvorum and the libraries of its server into $(@D); make install adds the other extras and the test tools"
-	@$(PIP_INSTALL) --constraint $(LOCK) --editable '.[server]'
+	@$(INSTALL) --constraint $(LOCK) --editable '.[server]'
 	@touch $@
 
 $(READY): $(LOCK)
 $(ENVIRONMENTS): build/%/.ready: .ci/requirements-%.lock
-$(ENVIRONMENTS): export PIP_COMPILE = false
 
 $(READY) $(ENVIRONMENTS): pyproject.toml
 	$(create_venv)
 	@echo "installing kvorum and the $$(grep -c '^[a-z].*==' $(filter %.lock,$^)) packages of $(filter %.lock,$^) into $(@D)"
-	@$(PIP_INSTALL) --requirement $(filter %.lock,$^)
-	@$(PIP_INSTALL) --no-deps --editable .
+	@$(INSTALL) --requirement $(filter %.lock,$^)
+	@$(INSTALL) --no-deps --editable .
 	@touch $@

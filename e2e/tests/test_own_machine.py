@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import ast
+import hashlib
 import json
 import os
+import runpy
 import shutil
 import subprocess
 import sys
 import threading
+import zipfile
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from unittest.mock import MagicMock
 
@@ -107,11 +111,14 @@ def programs(tmp_path):
 
 
 def installs(programs, *goals):
-    """What make has pip install for these goals: "server" or "all", in their order."""
+    """What make has uv install for these goals: "server" or "all", in their order."""
     programs.record.write_text("")
-    programs.make("READY=.venv/.ready", "PYTHON=true", "USE_UV=", *goals)
-    calls = [call for call in programs.calls("python") if ".lock" in call]
+    programs.make("READY=.venv/.ready", *goals)
+    calls = [call for call in programs.calls("uv") if ".lock" in call]
     return ["server" if call.endswith(".[server]") else "all" for call in calls]
+
+
+UV = "echo uv 0.9.0"
 
 
 @pytest.mark.parametrize(
@@ -124,26 +131,78 @@ def installs(programs, *goals):
 )
 def test_demo_and_install_work_in_any_order(programs, commands, expected):
     """The demo's small installation never passes for the whole one."""
-    programs.add(".venv/bin/python")
-    programs.add(".venv/bin/kvorum")
+    programs.add("uv", does=UV)
+    programs.add(".venv/bin/python", ".venv/bin/kvorum")
 
     assert [installs(programs, *command.split()) for command in commands] == expected
 
 
 @pytest.mark.parametrize(("goal", "expected"), [("demo", "server"), ("install", "all")])
 def test_failed_installation_is_repeated(programs, goal, expected):
-    """The user may have interrupted pip, or the network may have failed."""
-    programs.add(".venv/bin/python", does="exit 1")
+    """The user may have interrupted uv, or the network may have failed."""
+    programs.add("uv", does=f'{UV}; [ "$1" != pip ]')
+    programs.add(".venv/bin/python")
 
     assert installs(programs, goal) + installs(programs, goal) == [expected, expected]
 
 
 @pytest.mark.parametrize("goal", ["demo", "install"])
 def test_half_built_environment_is_completed(programs, goal):
-    """An interrupted `python -m venv` leaves a Python without pip."""
-    programs.add(".venv/bin/python")
+    """An interrupted uv leaves a Python that is in no environment yet."""
+    programs.add("uv", does=f'{UV}; [ "$1" != venv ] || touch .venv/pyvenv.cfg')
+    programs.add(".venv/bin/python", does="test -e .venv/pyvenv.cfg")
 
-    assert "building .venv" in programs.make("READY=.venv/.ready", "PYTHON=true", "USE_UV=", goal).stdout
+    assert len(installs(programs, goal, "PYTHON=/my python")) == 1
+    assert any(call.endswith("--python /my python .venv") for call in programs.calls("uv"))
+
+
+def test_wrong_python_is_refused_before_anything_is_installed(programs):
+    """The message names the way out."""
+    programs.add("uv", does=UV)
+    (programs.folder / ".python-version").write_text("3.99\n")
+    subprocess.run([sys.executable, "-m", "venv", "--without-pip", programs.folder / ".venv"], check=True)
+
+    done = programs.make("READY=.venv/.ready", "install")
+
+    assert done.returncode
+    assert "PYTHON=/path/to/python3.99" in done.stderr
+    assert not any(call.startswith("pip") for call in programs.calls("uv"))
+
+
+@pytest.mark.parametrize(("found", "fetches"), [("exit 127", 1), ("echo uv 0.8.24", 1), (UV, 0), ("echo uv 0.10.1", 0)])
+def test_uv_is_fetched_once_unless_the_machine_has_one_that_knows_our_python(programs, found, fetches):
+    """A shim of pyenv is on the PATH even if it has no program to run."""
+    programs.add("uv", does=found)
+    programs.add("fetched/uv", ".venv/bin/python", ".venv/bin/kvorum")
+    programs.add("python3", does=f'install -D "{programs.folder}/fetched/uv" "$2"')
+
+    assert installs(programs, "demo") == ["server"]
+    assert len(programs.calls("python3")) == fetches
+    assert installs(programs, "install") == ["all"]
+    assert not programs.calls("python3")
+
+
+def test_an_old_python_can_fetch_uv():
+    """The formatter writes for the newest Python."""
+    assert ast.parse((ROOT / ".ci/fetch_uv.py").read_text(), feature_version=(3, 6))
+
+
+def test_only_a_uv_with_the_listed_hash_is_unpacked(tmp_path):
+    """A failure leaves no program, which make would take for a whole one."""
+    fetch = runpy.run_path(str(ROOT / ".ci/fetch_uv.py"))["fetch"]
+    wheel, program = tmp_path / "uv.whl", tmp_path / "build/uv"
+    with zipfile.ZipFile(wheel, "w") as archive:
+        archive.writestr("uv-1.data/scripts/uv", "#!/bin/sh\necho whole")
+    sha256 = hashlib.sha256(wheel.read_bytes()).hexdigest()
+
+    with pytest.raises(SystemExit, match="wrong hash: install uv"):
+        fetch(wheel.as_uri(), sha256[::-1], program)
+    with pytest.raises(SystemExit, match="cannot fetch .* install uv"):
+        fetch((tmp_path / "missing").as_uri(), sha256, program)
+    assert not program.exists()
+
+    fetch(wheel.as_uri(), sha256, program)
+    assert subprocess.check_output([program], text=True) == "whole\n"
 
 
 def test_make_test_runs_no_scenario(programs):
