@@ -241,8 +241,8 @@ BUGS: Final = (
             edit(
                 "statemachine.upkeep.sweep:_sweep_slice",
                 (
-                    "if key[-HISTORY_SUFFIX_BYTES:-1] > watermark:",
-                    "if key[-HISTORY_SUFFIX_BYTES:-1] > watermark and key[-1:] != KIND_DELETE:",
+                    "is_old = key[_VERSION] <= watermark",
+                    "is_old = key[_VERSION] <= watermark or key[-1:] == KIND_DELETE",
                 ),
             ),
         ),

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.damage import UNMONITORED, DamageMonitor
 from kvorum.core.errors import OutOfSpaceError
+from kvorum.space.usage import Fullness
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -39,6 +41,14 @@ GARBAGE_SHARE: Final = 0.2
 GARBAGE_SHARE_BUSY: Final = 0.25
 BUSY_BYTES_PER_S: Final = 10 * MEBIBYTE
 """The same where that would mean more rewriting than this on average: the processor is then scarcer than space."""
+
+GARBAGE_SHARE_AT_PEAK: Final = 0.5
+PEAK_ENTRIES_PER_S: Final = 2500
+PEAK_S: Final = 10.0
+"""The same while so many entries a second come, on average over that time, if the store has the room to double."""
+
+PEAK_RECORD_BYTES_MAX: Final = 2048
+"""Garbage for each write, up to which that holds. Larger writes would add much to the store while it is swept."""
 
 GARBAGE_SHARE_MIN: Final = 0.02
 """The same when space is short."""
@@ -100,6 +110,8 @@ class Upkeep:
         self._next_look = 0.0
         self._flush_due = self._asked = False
         self._swept_share = 0.0
+        self._measured_from = -inf, state.applied_index
+        self._entries_per_s = 0.0
         self.working = False
         """Whether the last tick has left work for the next one."""
         self.pause_s_per_byte = 0.0
@@ -139,6 +151,7 @@ class Upkeep:
         sweeper = self._state.sweeper
         if now >= self._next_look or self._asked:
             self._next_look = now + LOOK_S
+            self._measure_load(now)
             self._flush_due |= sweeper.take_new_clears()
             self._start_if_due()
             unmerged_bytes = self.files().unmerged_bytes / self._space.plan.file_scale
@@ -151,6 +164,12 @@ class Upkeep:
         if self._flush_due:
             self._flush_due = not self._flush()
 
+    def _measure_load(self, now: float) -> None:
+        since, index = self._measured_from
+        if now - since >= PEAK_S:
+            self._entries_per_s = (self._state.applied_index - index) / (now - since)
+            self._measured_from = now, self._state.applied_index
+
     def _sweep(self, seconds: float) -> None:
         self.working = self._sweep_for(seconds)
         self._flush_due |= not self.working
@@ -162,6 +181,7 @@ class Upkeep:
             return
         while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
             pass
+        self._entries_per_s = 0.0  # the load has ended
         self._start_if_due()
         self._sweep_for(end - self._clock())
 
@@ -208,8 +228,15 @@ class Upkeep:
         if sweeper.garbage.bytes < GARBAGE_BYTES_MIN:
             return False
         half_of_room = max(GARBAGE_SHARE_MIN, plan.store_may_grow_bytes / 2 / max(1, files.bytes))
-        share = GARBAGE_SHARE if files.rested_s * BUSY_BYTES_PER_S >= files.bytes else GARBAGE_SHARE_BUSY
-        return sweeper.garbage_share() >= min(share * self._early, half_of_room)
+        return sweeper.garbage_share() >= min(self._share_allowed(files) * self._early, half_of_room)
+
+    def _share_allowed(self, files: EngineFiles) -> float:
+        garbage, plan = self._state.sweeper.garbage, self._space.plan
+        has_room = plan.fullness == Fullness.ROOMY and plan.store_may_grow_bytes >= files.bytes
+        writes_are_small = garbage.bytes <= garbage.records * PEAK_RECORD_BYTES_MAX
+        if self._entries_per_s >= PEAK_ENTRIES_PER_S and writes_are_small and has_room:
+            return GARBAGE_SHARE_AT_PEAK
+        return GARBAGE_SHARE if files.rested_s * BUSY_BYTES_PER_S >= files.bytes else GARBAGE_SHARE_BUSY
 
     def _sweep_for(self, seconds: float) -> bool:
         """Returns whether the sweep goes on."""

@@ -43,7 +43,7 @@ SLICE_BYTES: Final = 2 * 1024 * 1024
 """The same in bytes of the rows that are read."""
 
 PROBES: Final = 8
-PROBES_LATER: Final = 2
+PROBES_LATER: Final = 1
 MANY_RECORDS: Final = 20_000
 """Records of a slice whose keys are looked up, which is most of the cost; fewer will do once many are counted."""
 

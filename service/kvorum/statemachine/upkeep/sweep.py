@@ -73,6 +73,10 @@ After so many slices of a cleared range in which nothing was left, what follows 
 RocksDB has to look through all such deletions again after each new one, so there must be few of them.
 """
 
+_PREFIX: Final = slice(-HISTORY_SUFFIX_BYTES)
+_VERSION: Final = slice(-HISTORY_SUFFIX_BYTES, -1)
+"""Parts of a key of `history`."""
+
 
 class _Slice(NamedTuple):
     """What a slice came to."""
@@ -441,18 +445,14 @@ def _sweep_slice(
     keys, has_more = engine.first_keys(*stretch, max(1, slice_rows // row_work) + 1, once=True)
     following = keys.pop() if has_more else None
     for key in keys:
-        if kept is not None and kept[:-HISTORY_SUFFIX_BYTES] != key[:-HISTORY_SUFFIX_BYTES]:
-            removed += _settle(engine, batch, kept, garbage)
-            kept = None
-        if key[-HISTORY_SUFFIX_BYTES:-1] > watermark:
-            if kept is not None:
-                removed += _settle(engine, batch, kept, garbage)
-                kept = None
-            continue
+        is_old = key[_VERSION] <= watermark
         if kept is not None:
-            batch.delete(kept)
-            removed += 1
-        kept = key
+            if is_old and key[_PREFIX] == kept[_PREFIX]:
+                batch.delete(kept)
+                removed += 1
+            else:
+                removed += _settle(engine, batch, kept, garbage)
+        kept = key if is_old else None
     if kept is not None and following is None:
         removed += _settle(engine, batch, kept, garbage)
         kept = None

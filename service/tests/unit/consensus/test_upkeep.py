@@ -14,6 +14,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind
 from kvorum.space.plan import Plan
+from kvorum.space.usage import Fullness
 from kvorum.space.watch import Endless
 from kvorum.statemachine.rows.layout import SWEEP_KEY
 from kvorum.storage.rocksdict_engine import RocksdictEngine
@@ -21,13 +22,15 @@ from tests.unit.statemachine.conftest import Store
 
 KEYS = 8000
 HOUR_S = 3600
+PEAK = 25
+SMALL_VALUE = 500
 
 
 class Node(Store):
     """A store of 16 MB that counts as large, whose watermark passes each write at once."""
 
     def __init__(self, path, value_bytes=1000):
-        self.space = Endless()
+        self.space, self.entries_per_s = Endless(), 0
         super().__init__(RocksdictEngine.open(path))
         self.path, self.chance, self.now, self.flushes = path, random.Random(1), 0.0, 0
         self.reopen()
@@ -65,11 +68,23 @@ class Node(Store):
         before, end, quiet = self.upkeep.sweeps_total, time.monotonic() + 50, 0
         while quiet < 2:
             assert time.monotonic() < end
-            self.now += upkeep.LOOK_S
-            self.upkeep.tick(self.now)
+            self.pass_second()
             quiet = 0 if self.upkeep.working or self.upkeep.is_reclaiming else quiet + 1
             if self.engine.files().compacting:
                 time.sleep(0.005)
+        return self.upkeep.sweeps_total - before
+
+    def pass_second(self):
+        self.fill_to(self.executor.applied_index + self.entries_per_s)
+        self.now += upkeep.LOOK_S
+        self.upkeep.tick(self.now)
+
+    def set_load(self, entries_per_s):
+        """It lasts for the 20 s within which a node notices a change; returns how many sweeps followed."""
+        before, self.entries_per_s = self.upkeep.sweeps_total, entries_per_s
+        for _ in range(20):
+            self.pass_second()
+        self.settle()
         return self.upkeep.sweeps_total - before
 
     def rest(self, seconds):
@@ -85,6 +100,28 @@ def node(tmp_path, monkeypatch):
     made = Node(tmp_path)
     yield made
     made.engine.close()
+
+
+@pytest.fixture
+def busy(tmp_path, monkeypatch):
+    """A node of small values at its peak, which begins at a hundredth of the real rate."""
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 1_000_000)
+    monkeypatch.setattr(upkeep, "PEAK_ENTRIES_PER_S", PEAK)
+    made = Node(tmp_path, SMALL_VALUE)
+    made.set_load(PEAK)
+    yield made
+    made.engine.close()
+
+
+def gather_garbage(node):
+    """More than a third of the store, which is left alone; returns one of the old values."""
+    value = node.executor.get(b"", b"k00007")
+    node.overwrite(range(KEYS * 6 // 10), SMALL_VALUE)
+    node.engine.flush()
+    node.rest(60)
+    assert node.settle() == 0
+    assert node.upkeep.garbage_bytes > node.engine.files().bytes / 3
+    return value
 
 
 @pytest.mark.slow
@@ -152,6 +189,80 @@ def test_store_that_was_just_rewritten_waits_for_more_garbage(node):
     node.rest(2)
 
     assert node.settle() == 1
+
+
+@pytest.mark.slow
+def test_store_at_the_peak_grows_to_twice_its_size_before_it_is_rewritten(busy):
+    """Each byte of garbage then costs one byte of rewriting."""
+    compact, largest, sweeps = busy.engine.files().bytes, 0, 0
+    for _ in range(25):
+        busy.overwrite(busy.chance.sample(range(KEYS), KEYS // 10), SMALL_VALUE)
+        busy.engine.flush()
+        largest = max(largest, busy.engine.files().bytes)
+        sweeps += busy.settle()
+
+    assert largest <= 2.2 * compact  # the last step adds a tenth
+    assert sweeps == 2  # two and a half times the store was written
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("entries_per_s", [0, PEAK * 8 // 10], ids=["ends", "eases"])
+def test_garbage_of_the_peak_goes_when_the_load_falls(busy, entries_per_s):
+    """No further write is needed for that."""
+    compact = busy.engine.files().bytes
+    gather_garbage(busy)
+
+    assert busy.set_load(entries_per_s) == 1
+    assert busy.engine.files().bytes < 1.1 * compact
+
+
+@pytest.mark.slow
+def test_garbage_of_the_peak_goes_when_the_node_closes(busy):
+    """A program may end right after its writes."""
+    value = gather_garbage(busy)
+
+    busy.upkeep.finish(1.0)
+    busy.settle()
+
+    assert not busy.holds(value)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("near", ["quota", "full volume"])
+def test_garbage_of_the_peak_goes_when_the_store_lacks_the_room_to_double(busy, near):
+    """Although the garbage is less than half of the room."""
+    gather_garbage(busy)
+    size = busy.engine.files().bytes
+    busy.space.plan = Plan(store_may_grow_bytes=1.1 * size)
+    assert busy.settle() == 0
+
+    if near == "quota":
+        busy.space.plan = Plan(store_may_grow_bytes=0.95 * size)
+    else:
+        busy.space.plan = busy.space.plan._replace(fullness=Fullness.NEARLY_FULL)
+
+    assert busy.settle() == 1
+
+
+@pytest.mark.slow
+def test_deleted_value_is_erased_in_time_at_the_peak(busy):
+    """However long the load lasts."""
+    value = gather_garbage(busy)
+    assert busy.holds(value)
+
+    busy.rest(RetentionSettings().erase_after_s - 60)
+
+    assert busy.settle() == 1
+    assert not busy.holds(value)
+
+
+@pytest.mark.slow
+def test_large_values_do_not_wait_for_more_garbage_at_the_peak(busy):
+    """They make the store grow too fast."""
+    for _ in range(2):
+        busy.overwrite(range(500), 8000)
+
+    assert busy.settle() == 1
 
 
 @pytest.mark.slow
