@@ -14,6 +14,7 @@ from kvorum.config.ports import check_ports
 from kvorum.consensus.base.applier import head_start
 from kvorum.consensus.driver.entrance import check_log_fits
 from kvorum.core.errors import OutOfSpaceError
+from kvorum.integrity.mark import MarkedFiles
 from kvorum.restore.inspection import Contents, delete_unnamed_tables, inspect_directory
 from kvorum.space.sizes import sizes
 from kvorum.space.usage import Limits
@@ -21,6 +22,7 @@ from kvorum.space.watch import SpaceWatch
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.disk_gauge import DiskGauge
 from kvorum.storage.engines import open_engine
+from kvorum.storage.peer_notes import PeerNotesFile
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
@@ -98,6 +100,8 @@ class NodeFiles:
             directory.visit.hand_over()
             self._finish_interrupted_work()
             undo.pop_all()
+        self.peer_notes = PeerNotesFile(directory, logger)
+        self.marks = MarkedFiles(directory, self.stores, self.log)
 
     def _finish_interrupted_work(self) -> None:
         directory = self.directory

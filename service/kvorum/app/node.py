@@ -27,6 +27,7 @@ from kvorum.app.administration.overview import Overview
 from kvorum.app.descriptors import http_max, raise_limit
 from kvorum.app.encryption import Encryption
 from kvorum.app.files import NodeFiles
+from kvorum.app.no_files import NoFiles
 from kvorum.app.room_settings import consensus_settings, first_configuration, routing_settings, thrift_settings
 from kvorum.app.rooms import Rooms, connect_rooms
 from kvorum.cluster.birth import Listed
@@ -39,7 +40,6 @@ from kvorum.core.errors import OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.life import FIRST_INDEX_MAX, first_index
 from kvorum.integrity.damage import Damage, with_advice
 from kvorum.integrity.hashing import StateHasher
-from kvorum.integrity.mark import MarkedFiles
 from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.keys import Keys
@@ -52,7 +52,6 @@ from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.space.watch import LOOK_S
 from kvorum.status.advice import advise_on_damage, advise_on_fatal_damage
 from kvorum.storage import layout
-from kvorum.storage.peer_notes import PeerNotesFile
 from kvorum.storage.rocksdb import must_not_be_stopped
 from kvorum.thrift.server import ThriftServer
 from kvorum_idl.clock import machine_ns, monotonic
@@ -101,6 +100,7 @@ class Node:
         logger: structlog.typing.FilteringBoundLogger | None = None,
         descriptors: int | None = None,
         embedded: bool = False,
+        in_memory: bool = False,
         wall_ms: Callable[[], int] | None = None,
         needs_ports: bool = False,
     ) -> None:
@@ -114,6 +114,7 @@ class Node:
             logger: Where to log; by default structlog's logger of the process.
             descriptors: The limit on open files; by default that of the process is raised as far as allowed.
             embedded: Whether it runs inside the program that uses it: then the machine's clock decides what has ended.
+            in_memory: Whether an embedded node has no files, and loses everything when it stops.
             wall_ms: The date; by default the machine's.
             needs_ports: Whether to refuse at once if a port is taken.
 
@@ -131,23 +132,14 @@ class Node:
         self.is_awaited = False
         """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
         self.descriptors = descriptors or raise_limit()  # before the store opens, which takes a share of them
-        self.files = files = NodeFiles(
-            settings,
-            self._logger,
-            embedded=embedded,
-            run_on_loop=lambda report: loop.call_soon_threadsafe(self.server.flush_after, report),
-            fail=fail,
-            is_awaited=lambda: self.is_awaited,
-            needs_ports=needs_ports,
-        )
+        self.files = files = self._open_files(in_memory=in_memory, needs_ports=needs_ports)
         self.directory, self.stores, self.executor, self.log = files.directory, files.stores, files.executor, files.log
         self.space = files.space
         self.links = self._make_links()
         self.scaler = self._make_scaler()
-        self._peer_notes = PeerNotesFile(self.directory, self._logger)
         self.scheduler = Scheduler(monotonic, loop.call_soon)
         advice = advise_on_damage(settings)
-        self.damage = Damage(MarkedFiles(self.directory, self.stores, self.log), advice, self._logger)
+        self.damage = Damage(files.marks, advice, self._logger)
         dependencies = self._dependencies()
         self.consensus, self.cluster, self.routing, self.cache = self._make_rooms(dependencies)
         self.server: ThriftServer = self._make_server()
@@ -173,6 +165,22 @@ class Node:
         self._flushing: asyncio.Future[None] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._store_stuck_since: float | None = None
+
+    def _open_files(self, *, in_memory: bool, needs_ports: bool) -> NodeFiles:
+        def run_on_loop(report: Callable[[], None]) -> None:
+            self._loop.call_soon_threadsafe(self.server.flush_after, report)
+
+        if in_memory:
+            return cast("NodeFiles", NoFiles(self.settings, self._logger, run_on_loop))
+        return NodeFiles(
+            self.settings,
+            self._logger,
+            embedded=self._embedded,
+            run_on_loop=run_on_loop,
+            fail=self._fail,
+            is_awaited=lambda: self.is_awaited,
+            needs_ports=needs_ports,
+        )
 
     def _make_links(self) -> TcpPeerLinks | None:
         settings = self.settings
@@ -304,8 +312,8 @@ class Node:
             on_removed=self.directory.set_removed,
             doubted=self.directory.doubted,
             on_doubted=self.directory.set_doubted,
-            peer_notes=self._peer_notes.read(),
-            write_peer_notes=self._peer_notes.write,
+            peer_notes=self.files.peer_notes.read(),
+            write_peer_notes=self.files.peer_notes.write,
             logger=self._logger,
             scheduler=self.scheduler,
             staging=self.stores,
@@ -476,7 +484,7 @@ class Node:
         await self._stop_followers()
         await self.consensus.stop(STOP_GRACE_S)
         self.cluster.peers.promises.note()
-        await self._peer_notes.close()
+        await self.files.peer_notes.close()
         if self._timer is not None:
             self._timer.cancel()
         if self.encryption is not None:

@@ -29,7 +29,7 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings, Wal
+from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX, RESPONSE_BYTES_MAX
@@ -37,7 +37,7 @@ from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_se
 from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
-from kvorum.storage.layout import LOCK
+from kvorum.storage.layout import LOCK, LOG
 from kvorum.storage.pin import explained
 from kvorum_idl.descriptors import making_own_pipes
 
@@ -50,12 +50,8 @@ if TYPE_CHECKING:
 NODE: Final = "node_0"
 """The data directory, inside the one that a URL names."""
 
-MEMORY: Final = Path("/dev/shm")  # noqa: S108 - a file system in memory, where it exists
-MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
-"""With less room there, a database that ends with its process is kept among the temporary files."""
-
-TEMPORARY_SEGMENT_BYTES: Final = 1024 * 1024
-"""In memory, each page of a new file of the log costs time, and most such databases live for one test."""
+IN_MEMORY: Final = "in-memory"
+"""A file beside the socket of a database in memory. It keeps other processes from starting an empty node there."""
 
 STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
@@ -143,11 +139,11 @@ def _last_written_ms(node: Node) -> int:
 class EmbeddedNode:
     """One node on a thread of its own; `open_embedded` makes or finds it."""
 
-    def __init__(self, directory: Path, claim: Claim | None, *, temporary: bool) -> None:
+    def __init__(self, directory: Path | None, claim: Claim | None, *, in_memory: bool) -> None:
         self.directory = directory
         self._claim = claim
         self._listener: Listener | None = None
-        self._temporary = temporary
+        self._in_memory = in_memory
         with making_own_pipes():
             self._loop = uvloop.new_event_loop()
         self._loop.set_default_executor(_Executor(thread_name_prefix="kvorum"))
@@ -199,7 +195,7 @@ class EmbeddedNode:
                 wait((self._ended,), STOP_S)
 
     def _run(self) -> None:
-        _nodes[self.directory] = self
+        _nodes[self.directory or self] = self
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])  # a client that is gone must not end the program
         try:
             self._serve()
@@ -212,11 +208,11 @@ class EmbeddedNode:
                     self._node.halt()  # so that the directory can be opened again
             self._loop.close()
         finally:
+            if self._in_memory and self.directory is not None:
+                shutil.rmtree(self.directory, ignore_errors=True)
             if self._claim is not None:
                 self._claim.close()
-            if self._temporary:
-                shutil.rmtree(self.directory, ignore_errors=True)
-            del _nodes[self.directory]
+            del _nodes[self.directory or self]
             self._ended.set_result(None)
             for connection in list(self._unaccepted):
                 connection.close()
@@ -226,13 +222,13 @@ class EmbeddedNode:
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
         cluster, expiry, mvcc = _from_environment()
+        base = self.directory or Path()  # a node in memory never looks at it
         settings = Settings(
             cluster=cluster,
-            database=Database(base_path=str(self.directory), reserve_bytes=0),
+            database=Database(base_path=str(base), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,
-            wal=Wal(segment_bytes=TEMPORARY_SEGMENT_BYTES) if self._temporary else Wal(),
-            data_directory=self.directory / NODE,
+            data_directory=base / NODE,
         )
         # The limit on open files is the program's, and all clients are trusted.
         node = self._node = Node(
@@ -242,14 +238,15 @@ class EmbeddedNode:
             logger=_log,
             descriptors=DESCRIPTORS_MAX,
             embedded=True,
+            in_memory=self._in_memory,
             wall_ms=self._travel.now_ms,
         )
         self._travel.begin(lambda: _last_written_ms(node), lambda: bool(node.executor.lifetimes.deadlines))
         self._loop.run_until_complete(self._node.start(listen=False))
         if self._claim is not None:
             try:
-                route = self._node.directory.pin.route(self.directory / NODE)
-                self._listener = Listener(route, self._claim, self._loop, self._node.server.connection)
+                route = base / NODE if self._in_memory else node.directory.pin.route(base / NODE)
+                self._listener = Listener(route, self._claim, self._loop, node.server.connection)
             except OSError:  # some file systems hold no sockets: other processes are refused at once
                 self._claim.close()
         self._opened.set_result(None)
@@ -463,16 +460,16 @@ halted_first: Final[weakref.WeakSet[_Halting]] = weakref.WeakSet()
 _process = os.getpid()
 _lock = threading.Lock()
 """Held while a node is looked for or opened."""
-_nodes: dict[Path, EmbeddedNode] = {}
+_nodes: dict[Path | EmbeddedNode, EmbeddedNode] = {}
 """Each is listed by its own thread, for as long as it may hold its directory."""
 _used = False
-"""Whether this process or the one it was forked from has opened any."""
+"""Whether this process or the one it was forked from has opened any with RocksDB."""
 _inherited = False
 """Whether that was the one it was forked from."""
 
 
 def is_inherited() -> bool:
-    """Whether this process was forked from one that had used RocksDB, and so cannot run a node."""
+    """Whether this process was forked from one that had used RocksDB, and so cannot use it."""
     leave_to_parent()
     return _inherited
 
@@ -489,13 +486,16 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
         StartupError: It cannot be used; the text says why.
     """
     global _used  # noqa: PLW0603 - a fact about the process
-    if is_inherited():
+    leave_to_parent()
+    if directory is None:
+        return _open_in_memory(claim)
+    if _inherited:
         msg = (
-            "this process was forked from one that had used an embedded database, and RocksDB does not survive that: "
+            "this process was forked from one that had used a file: database, and RocksDB does not survive that: "
             "open it only after the fork, start processes with the method spawn, or use file: without exclusive=true"
         )
         raise StartupError(msg)
-    path = Path(directory).resolve() if directory is not None else _new_memory()
+    path = Path(directory).resolve()
     refuse_data_directory(path)
     with _lock:
         for other in list(_nodes.values()):
@@ -505,7 +505,7 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
             if claim is None and is_served(path / NODE):
                 msg = f"another process shares {path} with others"
                 raise DirectoryInUseError(msg, holder_of(path))
-            node = EmbeddedNode(path, None if claim is None else claim(path / NODE), temporary=directory is None)
+            node = EmbeddedNode(path, None if claim is None else claim(path / NODE), in_memory=False)
             _used = True
             node.start()
         elif claim is None and node.is_shared:
@@ -533,9 +533,18 @@ def refuse_data_directory(path: Path) -> None:
         raise StartupError(msg)
 
 
-def _new_memory() -> Path:
-    roomy = MEMORY.is_dir() and os.access(MEMORY, os.W_OK) and shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN
-    return Path(tempfile.mkdtemp(prefix="kvorum-", dir=MEMORY if roomy else None))
+def _open_in_memory(claim: Callable[[Path], Claim | None] | None) -> EmbeddedNode:
+    """Only a node that serves other processes has a directory, for its socket."""
+    directory, claimed = None, None
+    if claim is not None:
+        directory = Path(tempfile.mkdtemp(prefix="kvorum-")).resolve()
+        claimed = claim(directory / NODE)
+        (directory / NODE / LOG).mkdir()
+        (directory / NODE / IN_MEMORY).touch()
+    node = EmbeddedNode(directory, claimed, in_memory=True)
+    with _lock:
+        node.start()
+    return node
 
 
 def halt_all() -> None:
@@ -549,9 +558,9 @@ def halt_all() -> None:
 
 def leave_to_parent() -> None:
     """
-    Have a child process leave RocksDB alone, whose threads it does not have.
+    Have a child process leave its parent's nodes alone, whose threads it does not have.
 
-    Its destructors would run at exit, and crash; so there the process ends before them, with the same status. Only
+    RocksDB's destructors would run at exit, and crash; so the process ends before them, with the same status. Only
     the first call after a fork does anything, and servers written in C fork without making it.
     """
     global _inherited, _process  # noqa: PLW0603 - facts about the process
@@ -559,12 +568,12 @@ def leave_to_parent() -> None:
         return
     _process = os.getpid()
     close_inherited()
-    if not _used:
-        return
-    _inherited = True
     for node in _nodes.values():
         node.abandon()
     _nodes.clear()
+    if not _used:
+        return
+    _inherited = True
     libc = ctypes.CDLL(None)
     if hasattr(libc, "on_exit"):
         libc.on_exit(libc._exit, None)  # noqa: SLF001 - the C function of that name

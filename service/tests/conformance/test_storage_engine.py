@@ -15,6 +15,7 @@ import pytest
 from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError
 from kvorum.storage.engines import open_engine
+from kvorum.storage.memory_engine import InMemoryEngine
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.tools import as_params
 
@@ -24,10 +25,12 @@ if TYPE_CHECKING:
 
     from kvorum.core.ports import StorageEngine
 
+IN_MEMORY = {"memory": InMemoryEngine, "simulated": MemoryEngine}
 
-@pytest.fixture(params=[*as_params(ENGINES), "memory"])
+
+@pytest.fixture(params=[*as_params(ENGINES), *IN_MEMORY])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StorageEngine]:
-    opened = MemoryEngine() if request.param == "memory" else open_engine(request.param, tmp_path / "state")
+    opened = IN_MEMORY[name]() if (name := request.param) in IN_MEMORY else open_engine(name, tmp_path / "state")
     yield opened
     opened.close()
 

@@ -500,7 +500,7 @@ def test_exclusive_directory_belongs_to_one_process(tmp_path: Path) -> None:
 import os, sys, kvorum
 db = kvorum.connect("file:{tmp_path}/data?exclusive=true")
 if not os.fork():
-    for attempt in (lambda: db.get("x"), lambda: kvorum.connect("memory:")):
+    for attempt in (lambda: db.get("x"), lambda: kvorum.connect("file:{tmp_path}/other?exclusive=true")):
         try:
             attempt()
         except Exception as error:
@@ -560,13 +560,13 @@ db.set("x", 1)
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "", "")
 
 
-def test_memory_is_gone_with_its_process() -> None:
-    """No file stays, also if nobody closes it."""
-    program = "import kvorum; db = kvorum.connect('memory:'); db.set('x', 1); print(db.db.client._node.directory)"
-    ended = run([sys.executable, "-c", program])
+def test_shared_memory_is_gone_with_its_process() -> None:
+    """The directory of its socket does not stay, although nobody closes it."""
+    ended = run([sys.executable, "-c", "from kvorum_client.database import isolation as i; i.begin(); print(i.whole)"])
 
     assert (ended.returncode, ended.stderr) == (0, "")
-    assert not os.path.exists(ended.stdout.strip())  # noqa: PTH110
+    assert ended.stdout.startswith("file:///")
+    assert not os.path.exists(ended.stdout.strip().removeprefix("file://"))  # noqa: PTH110
 
 
 @pytest.mark.parametrize("kind", [StopIteration, SystemExit])

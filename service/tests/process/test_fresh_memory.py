@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import time
+import uuid
 from typing import TYPE_CHECKING
 
 import pytest
@@ -12,6 +14,8 @@ import time_machine
 import kvorum
 from kvorum.app.administration.access import AccessAdministration
 from kvorum_client.backends.cache import Cache
+from tests.support.fork_server import run
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from kvorum.embedded.node import EmbeddedNode
@@ -67,8 +71,67 @@ def test_opening_waits_for_no_tick(monkeypatch: pytest.MonkeyPatch) -> None:
         assert embedded_of(db)._node.consensus.standing.may_serve
 
 
-def test_empty_database_takes_little_memory(kvorum_db) -> None:
-    """A file of the log is made in its full size, and each page of it costs time."""
-    files = embedded_of(kvorum_db).directory.rglob("*")
+def test_needs_no_file_and_no_rocksdict() -> None:
+    """So it also works on a file system that is read-only, and a killed program leaves nothing behind."""
+    program = """
+import os, sys
+sys.modules["rocksdict"] = None
+import kvorum
+sys.dont_write_bytecode = True
+def writes(event, arguments):
+    return event == "os.mkdir" or (event == "open" and arguments[2] & os.O_CREAT)
+sys.addaudithook(lambda *call: writes(*call) and print(call))
+with kvorum.connect("memory:") as db:
+    db.set("a", 1)
+    print(db.get("a"))
+"""
+    ended = run([sys.executable, "-c", program])
 
-    assert sum(file.stat().st_size for file in files) < 2 * 1024 * 1024
+    assert (ended.stdout, ended.stderr) == ("1\n", "")
+
+
+def test_forked_child_opens_databases_of_its_own(tmp_path) -> None:
+    """Only RocksDB does not survive a fork, and the parent has not used it."""
+    program = f"""
+import os, sys, kvorum
+db = kvorum.connect("memory:")
+db.set("a", "parent")
+if not os.fork():
+    for url in ("memory:", "file:{tmp_path}/data?exclusive=true"):
+        with kvorum.connect(url) as own:
+            own.set("b", "child")
+            print(own.get("a"), own.get("b"), flush=True)
+    sys.exit(7)
+print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("a"), db.get("b"))
+"""
+    ended = run([sys.executable, "-W", "ignore::DeprecationWarning", "-c", program])
+
+    assert (ended.stdout.splitlines(), ended.stderr) == (["None child", "None child", "7 parent None"], "")
+
+
+def test_log_keeps_no_second_copy_of_the_values(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The log is cut once it is longer than its bound."""
+    monkeypatch.setattr("kvorum.app.no_files.LOG_BYTES", 10_000)
+    with kvorum.connect("memory:") as db:
+        db.set("large", "x" * 50_000)
+
+        until(lambda: embedded_of(db)._node.log.statistics()["size_bytes"] < 10_000, "the log is cut")
+        assert db.get("large") == "x" * 50_000
+
+
+def test_full_memory_refuses_writes_and_takes_deletes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A program that writes without end gets an error, as from a full disk."""
+    monkeypatch.setattr("kvorum.app.no_files.CAPACITY_BYTES", 4 * 1024 * 1024)
+    with kvorum.connect("memory:") as db:
+
+        def is_refused() -> bool:
+            try:
+                db.set(uuid.uuid4().hex, "x" * 90_000)
+            except kvorum.QuotaExceededError:
+                return True
+            return False
+
+        db.set("first", 1)
+        until(is_refused, "a write is refused", pause=0.001)
+        db.delete("first")
+        assert db.get("first") is None
