@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import builtins
 import json
 import os
 import re
@@ -26,6 +27,9 @@ _from_json: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
 """A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
 _idle_encoders: Final[list[Any]] = []
+
+DICTS: Final[tuple[type[Mapping[Any, Any]], ...]] = (dict, getattr(builtins, "frozendict", dict))
+"""What JSON writes as an object. Python 3.15 has added frozendict, which is no dict."""
 
 _BOUNDARY: Final = os.urandom(12).hex()
 """Stands between values that are parsed as one JSON array. It is random, so no stored value has it."""
@@ -144,7 +148,7 @@ def check_dict_keys(value: Any) -> None:
         item = left.pop()
         if isinstance(item, list | tuple):
             left += item
-        elif isinstance(item, dict):
+        elif isinstance(item, DICTS):
             left += item.values()
             for key in item:
                 if not isinstance(key, str):
