@@ -6,7 +6,6 @@ import argparse
 import asyncio
 import atexit
 import contextlib
-import importlib
 import logging
 import os
 import re
@@ -22,6 +21,8 @@ from kvorum_client._connections.own_name import name_program
 from kvorum_client._former import keep_former_paths
 from kvorum_client._jobs.rules import must_be_name
 from kvorum_client.database import KvorumError
+from kvorum_client.database.opening.embedded import load_service
+from kvorum_client.database.opening.url import parse
 from kvorum_client.tasks._api.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
 from kvorum_client.tasks._logging import ending, failures, logs
 from kvorum_client.tasks._parent.engine import MARGIN, QUEUES_MAX, Engine
@@ -161,17 +162,15 @@ def _prepare_url(app: Tasks, source: str | None) -> None:
         msg = "a worker's processes cannot share memory: or an exclusive directory; use file: or kvorum://"
         raise ValueError(msg)
     if re.match(r"\W*file:", url):
-        _import_server()
+        _import_server(url)
     _ = app.connection.url
 
 
-def _import_server() -> None:
+def _import_server(url: str) -> None:
     try:
-        importlib.import_module(spawn.SERVER)
+        load_service(parse(url).directory)
     except ModuleNotFoundError as problem:
-        advice = "in kvorum's source, run pip install '.[server]' (needs exactly Python 3.14)"
-        msg = f"file: needs the whole of kvorum ({problem}): {advice}"
-        raise ValueError(msg) from None
+        raise ValueError(str(problem)) from None
 
 
 def _listen(address: str) -> socket.socket:

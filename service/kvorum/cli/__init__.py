@@ -11,7 +11,11 @@ from typing import Final, NoReturn
 from kvorum.cli import _collector
 from kvorum.core.exit_codes import ExitCode
 
-_COMMANDS_OF_EXTRA_CLI: Final = frozenset({"get", "set", "delete", "range", "watch", "status"})
+_COMMANDS_OF_NODE: Final = frozenset({"demo", "serve"})
+_COMMANDS_OF_EXTRA_SERVER: Final = frozenset(
+    {"archive", "certificates", "check", "check-config", "console", "export", "history", "snapshot"}
+)
+"""The extra ``cli`` is enough for all others."""
 
 
 def main() -> None:
@@ -61,7 +65,8 @@ def _prepare_output() -> None:
 
 def _go_on_without(problem: ImportError) -> NoReturn:
     """Run a worker, which needs no extra, or say which extra is missing."""
-    if problem.name is None and isinstance(problem.__cause__, ModuleNotFoundError):  # the client names the extra
+    is_advice = isinstance(problem, ModuleNotFoundError) or isinstance(problem.__cause__, ModuleNotFoundError)
+    if problem.name is None and is_advice:  # the client names the extra
         _end(str(problem))
     if not isinstance(problem, ModuleNotFoundError) or problem.name is None or problem.name.startswith("kvorum"):
         raise problem
@@ -70,9 +75,15 @@ def _go_on_without(problem: ImportError) -> NoReturn:
 
         _collector.resume()
         raise SystemExit(worker.main(sys.argv[2:])) from None
-    cli_is_enough = problem.name in {"rich", "typer"} and not _COMMANDS_OF_EXTRA_CLI.isdisjoint(sys.argv[1:2])
-    extra = "'.[cli]'" if cli_is_enough else "'.[server]' (needs exactly Python 3.14)"
-    _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install {extra}")
+    _end(_advice(problem.name, next((word for word in sys.argv[1:] if not word.startswith("-")), "")))
+
+
+def _advice(module: str, command: str) -> str:
+    from kvorum_idl.extras import EXTRAS, advice, advice_for_node
+
+    extra = "cli" if module in EXTRAS["cli"] and command not in _COMMANDS_OF_EXTRA_SERVER else "server"
+    found = advice_for_node("the command") if command in _COMMANDS_OF_NODE else None
+    return found or advice("the command", (module.partition(".")[0],), extra) or f"{module} cannot be imported"
 
 
 def _terminate(number: int, _frame: object) -> NoReturn:

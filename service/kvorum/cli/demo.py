@@ -31,6 +31,7 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum.testing import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE, LocalCluster
 from kvorum_client import KvorumClient, KvorumError, NodeStatus, OutcomeUnknownError
 from kvorum_idl.endpoints import PORT_MAX
+from kvorum_idl.extras import advice_for_node
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -116,6 +117,8 @@ def demo(
     for kind, name, known in (("algorithm", algorithm, algorithms.ALGORITHMS), ("engine", engine, engines.ENGINES)):
         if name not in known:
             fail(f"there is no {kind} {name}: this release has {', '.join(known)}")
+    if engine == engines.DEFAULT and (lack := advice_for_node("the demo")):
+        fail(lack)
     settings = f'engine = "{engine}"\n[consensus]\nalgorithm = "{algorithm}"\n'
     settings += '[console]\nkeys = "anyone"\nlocal_only = true\n'
     title = f"kvorum demo with {algorithm} and {engine}"

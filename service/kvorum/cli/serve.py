@@ -14,7 +14,9 @@ from kvorum.cli.output import fail
 from kvorum.config.exposure import check_exposure
 from kvorum.config.load import Flags, load_settings
 from kvorum.config.member_list import effective_endpoint
+from kvorum.core.engines import DEFAULT
 from kvorum.core.errors import StartupError
+from kvorum_idl.extras import advice
 
 Config = Annotated[Path | None, typer.Option("--config", "-c", help="TOML configuration file.")]
 HttpPort = Annotated[
@@ -93,6 +95,8 @@ def serve(
     )
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
+        if settings.database.engine == DEFAULT and (lack := advice("a node", ("rocksdict",), "server")):
+            fail(lack)
         check_exposure(settings)
         # The file of a pod is no part of its revision, so one mistake would keep every pod from restarting.
         if settings.access.file is not None and settings.pod is None:

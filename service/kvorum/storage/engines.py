@@ -6,9 +6,10 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Protocol, Self, cast
 
 from kvorum.core.advice import how_to_install
-from kvorum.core.engines import ENGINES
+from kvorum.core.engines import DEFAULT, ENGINES
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import StorageEngine
+from kvorum_idl.extras import advice
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -83,6 +84,7 @@ def open_engine(name: str, path: Path, tuning: EngineTuning | None = None) -> En
     try:
         engine = cast("type[Engine]", import_module(ENGINES[name]).Engine)
     except ImportError as error:
-        msg = f"[database] engine = {name!r} is not installed ({error}): {how_to_install(name)}"
+        lack = advice("a data directory", (name,), "server") if name == DEFAULT else None
+        msg = lack or f"[database] engine = {name!r} is not installed ({error}): {how_to_install(name)}"
         raise StartupError(msg) from error
     return engine.open(path, tuning)

@@ -19,6 +19,7 @@ import kvorum
 from kvorum.testing._ignored_setting import MODES, files_in, first_line
 from kvorum.testing.cluster import LocalCluster, LocalNode
 from kvorum.testing.process import START_S
+from kvorum_idl.extras import advice_for_node
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -202,6 +203,8 @@ def kvorum_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
     """A running cluster of three real nodes, which is stopped after the test."""
     from kvorum_client.backends.connection import unisolated  # noqa: PLC0415 - loads the client
 
+    if lack := advice_for_node("kvorum_cluster"):
+        pytest.fail(lack, pytrace=False)
     with LocalCluster(tmp_path_factory.mktemp("kvorum")) as nodes:
         nodes.start()
         nodes.leader()

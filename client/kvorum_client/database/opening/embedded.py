@@ -8,6 +8,7 @@ import sys
 import threading
 import weakref
 from importlib import import_module
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, cast
 
 from kvorum_client._base import beside_gevent
@@ -20,6 +21,7 @@ from kvorum_client._connections.tokens import Token
 from kvorum_client.database.opening.owned import OwnedClient
 from kvorum_client.errors import DatabaseFailedError, DatabaseInUseError, KvorumError
 from kvorum_idl.clock import may_be_patched
+from kvorum_idl.extras import EXTRAS, advice
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -33,6 +35,9 @@ if TYPE_CHECKING:
 
 ENDPOINT = "embedded:1"
 """What the client calls the node; nothing listens there."""
+
+_IN_MEMORY = "node_0/in-memory"
+"""Marks the directory of `open_shared_memory`, which has only a socket."""
 
 KEYS_ON_LOOP_MAX = 128
 """A task reads so many keys from the store by itself. More would hold up its event loop."""
@@ -108,7 +113,7 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
     Start the node of a directory for this process alone, or join it; None keeps it in memory.
 
     Raises:
-        ImportError: Only the client is installed.
+        ImportError: An extra is missing.
         DatabaseInUseError: Another process uses the directory.
         KvorumError: It cannot be opened; the text says why.
     """
@@ -121,6 +126,17 @@ def open_shared_memory() -> str:
     return str(node.directory.as_uri())
 
 
+def load_service(directory: str | None) -> ModuleType:
+    """Import what opens a directory, or memory; raises ImportError that says what to install."""
+    if directory is None or Path(directory, _IN_MEMORY).exists():
+        lack = advice("memory:", EXTRAS["memory"], "memory")
+    else:
+        lack = advice("file:", (*EXTRAS["memory"], "rocksdict"), "server")
+    if lack:
+        raise ModuleNotFoundError(lack)
+    return import_module("kvorum.embedded.shared")  # by name: the client never imports the service
+
+
 def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> EmbeddedNode:
     if sys.platform == "win32":
         msg = "file: and memory: need Linux or macOS: connect to a server with kvorum://"
@@ -131,13 +147,7 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
             "kvorum://localhost"
         )
         raise KvorumError(msg)
-    try:
-        # By name: the client can be installed without the service.
-        module = import_module("kvorum.embedded.shared")
-    except ModuleNotFoundError as error:
-        advice = "in kvorum's source, run pip install '.[server]' (needs exactly Python 3.14)"
-        msg = f"a database in this process needs the whole of kvorum ({error}): {advice}"
-        raise ImportError(msg) from error
+    module = load_service(directory)
     try:
         return cast("EmbeddedNode", opener(module))
     except module.DirectoryInUseError as error:

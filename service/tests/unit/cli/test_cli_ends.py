@@ -112,26 +112,52 @@ def test_value_from_a_closed_stdin_is_no_traceback():
     assert "Traceback" not in found.stderr
 
 
-SERVER = "'.[server]' (needs exactly Python 3.14)"
+def without(modules, *words, wheel=True, cwd=None):
+    """The exit code and the errors of a command that cannot import some modules."""
+    code = (
+        f"import sys; sys.modules.update(dict.fromkeys({modules.split()}));"
+        f"import kvorum_idl.extras as extras; extras.HAS_ROCKSDICT_WHEEL = {wheel}; from kvorum.cli import main; main()"
+    )
+    found = subprocess.run([sys.executable, "-c", code, *words], capture_output=True, text=True, check=False, cwd=cwd)
+    return found.returncode, found.stderr
 
 
-@pytest.mark.parametrize(("words", "extra"), [([], SERVER), (["serve"], SERVER), (["get", "k"], "'.[cli]'")])
-def test_installed_without_an_extra_names_the_smallest(words, extra):
+@pytest.mark.parametrize(
+    ("module", "words", "extra"),
+    [
+        ("typer", [], "cli"),
+        ("typer", ["serve"], "server"),
+        ("typer", ["console"], "server"),
+        ("typer", ["get", "k"], "cli"),
+        pytest.param("pydantic", ["version"], "cli", marks=pytest.mark.slow),
+    ],
+)
+def test_installed_without_an_extra_names_the_smallest(module, words, extra):
     """The client alone brings the command, but not what it needs: the hint says what to install."""
-    code = "import sys; sys.modules['typer'] = None; from kvorum.cli import main; main()"
-    found = subprocess.run([sys.executable, "-c", code, *words], capture_output=True, text=True, check=False)
+    advice = f"kvorum: the command needs {module}: in kvorum's source, run pip install '.[{extra}]'\n"
 
-    assert found.returncode == 1
-    advice = f"in kvorum's source, run pip install {extra}"
-    assert found.stderr == f"kvorum: typer is not installed; the command needs it: {advice}\n"
+    assert without(module, *words) == (1, advice)
 
 
 @pytest.mark.slow
-def test_directory_without_the_server_extra_names_it(tmp_path):
+@pytest.mark.parametrize(
+    ("words", "needs", "extra"),
+    [("set k 1 --url file:data", "structlog, rocksdict", "server"), ("get k --url memory:", "structlog", "memory")],
+)
+def test_local_database_without_its_extra_names_it(tmp_path, words, needs, extra):
     """The extra `cli` has the command, but no store."""
-    code = "import sys; sys.modules['rocksdict'] = sys.modules['structlog'] = None; from kvorum.cli import main; main()"
-    command = [sys.executable, "-c", code, "set", "k", "1", "--url", f"file:{tmp_path}/data"]
-    found = subprocess.run(command, capture_output=True, text=True, check=False)
+    code, said = without("rocksdict structlog", *words.split(), cwd=tmp_path)
 
-    [line] = found.stderr.splitlines()
-    assert (found.returncode, line.endswith(f"pip install {SERVER}")) == (1, True)
+    [line] = said.splitlines()
+    assert code == 1
+    assert line.endswith(f"needs {needs}: in kvorum's source, run pip install '.[{extra}]'")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("words", [["serve"], ["demo"], ["set", "k", "1", "--url", "file:data"]])
+def test_python_without_a_wheel_of_rocksdict_is_named(tmp_path, words):
+    """No extra would help there. Nothing is left behind."""
+    code, said = without("rocksdict", *words, wheel=False, cwd=tmp_path)
+
+    [line] = said.splitlines()
+    assert (code, "needs Python 3.14" in line, list(tmp_path.iterdir())) == (1, True, [])
