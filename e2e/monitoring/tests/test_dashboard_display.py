@@ -41,7 +41,6 @@ HEALTHY = {
     "kvorum_raft_has_leader": 1,
     COMMIT: lambda second: FIRST + 10 * second,
     APPLIED: lambda second: FIRST + 10 * second,
-    f'{WRITES} result="committed"': lambda second: 4 * (second + HOUR),
     f'{WRITES} result="timeout"': 0,
     "kvorum_raft_proposals_pending": 0,
     'kvorum_raft_members type="voter"': 3,
@@ -75,7 +74,7 @@ DAMAGE, READ_ERRORS, REPLICAS = "Damaged nodes", "Passed read errors", "Data of 
 SCAN_AGE, REBUILD_AGE = "Age of the last complete scan", "Age of the last rebuild"
 NO_DATA = dict.fromkeys(TILES, "gray: no data")
 TWO_KEEP_UP = "green: k-0 keeps up; green: k-1 keeps up"
-NO_WRITES = {f'{WRITES} result="committed"': 7}
+NO_WRITES = {COMMIT: FIRST, APPLIED: FIRST}
 MEMBERS = 'kvorum_raft_members type="voter"'
 ALL_WELL = {
     DAMAGE: "green: cluster no damage found",
@@ -113,16 +112,16 @@ SITUATIONS = {
             REBUILD_AGE: "green: never",
         }
         | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"}
-        | {"Commits": "green: 12.0 wr/s", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
+        | {"Commits": "green: 10.0 wr/s", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
     ),
     "idle": (
-        NO_WRITES | {COMMIT: FIRST, APPLIED: FIRST},
+        NO_WRITES,
         {"Commits": "blue: idle", "Pods": f"{TWO_KEEP_UP}; green: k-2 keeps up"},
     ),
     "writes wait": (NO_WRITES | {"kvorum_raft_proposals_pending": (0, 5, 0)}, {"Commits": "red: stalled"}),
     "writes fail": (NO_WRITES | {f'{WRITES} result="timeout"': lambda s: s + HOUR}, {"Commits": "red: stalled"}),
     "no writes without a leader": (NO_WRITES | {LEADER: 0}, {"Commits": "red: stalled"}),
-    "frozen": ({"up": (1, 1, 0)}, {"Commits": "green: 8.0 wr/s", "Pods": f"{TWO_KEEP_UP}; red: k-2 no answer"}),
+    "frozen": ({"up": (1, 1, 0)}, {"Commits": "green: 10.0 wr/s", "Pods": f"{TWO_KEEP_UP}; red: k-2 no answer"}),
     "stuck": ({APPLIED: (FIRST, FIRST, FIRST - 700)}, {"Pods": f"{TWO_KEEP_UP}; orange: k-2 behind"}),
     "scraped 30 s before the others": (
         {APPLIED: (FIRST, FIRST, FIRST - 300)},

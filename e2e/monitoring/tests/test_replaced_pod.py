@@ -37,7 +37,7 @@ def _all_metrics(job, addresses, value):
     metrics = [*selected, *((name,) for name in names)]
     # What two processes have counted rightly adds up, so counters stay at 0.
     return [
-        _series(name, job, "k-0", address, 0 if name.endswith("_total") else value, *own)
+        _series(name, job, "k-0", address, 0 if name.endswith(("_total", "_sum")) else value, *own)
         for name, *own in metrics
         for address in addresses
     ]

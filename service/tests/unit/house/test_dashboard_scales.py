@@ -32,7 +32,7 @@ METRICS = {
     r"_start_time_seconds$": Size.HUGE,
     r"_(index|revision|timestamp_seconds)$": Size.HUGE_OR_ZERO,
 }
-NO_PYTHON = r'"[^"]*"|\{.*?}|\[.*?]|\b(by|without|on|ignoring|group_left|group_right) \(.*?\)|offset \w+|@ \w+\(\)'
+NO_PYTHON = r'"[^"]*"|\{.*?}|\[.*?]|\b(by|without|on|ignoring|group_left|group_right) \(.*?\)|offset \S?\w+|@ \w+\(\)'
 
 
 def _size_of_query(query):
@@ -49,6 +49,8 @@ def _size(node):
             return Size.SMALL
         case ast.Call(ast.Name("time" | "timestamp")):
             return Size.HUGE
+        case ast.BoolOp(ast.And(), [ast.Call(ast.Name("irate")), ast.Compare(ast.Call(ast.Name("idelta"))), *_]):
+            return Size.SMALL  # a step that is less than the index did not begin at 0
         case ast.Compare(left, [ast.Gt()], [ast.Constant(0)]):
             return min(_size(left), Size.HUGE)
         case ast.Compare(left, _, [right]) | ast.BoolOp(ast.And(), [left, right, *_]):
