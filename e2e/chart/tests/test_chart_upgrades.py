@@ -137,15 +137,28 @@ class Running:
         return hook.main(json.loads(container["args"][0]) | {"headless": "127.0.0.1"})
 
 
-@pytest.mark.parametrize(("version", "warned"), [("0.12.0", True), ("0.13.0", NEWEST > 10), ("0.14.0", False)])
-def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
+@pytest.mark.parametrize(
+    ("version", "pinned", "values", "said"),
+    [
+        ("0.13.0", False, [], "no way back"),
+        ("0.13.0", False, [f"config.cluster.version_max={NEWEST - 1}"], "can still return"),
+        ("0.13.0", False, ["extraEnv[0].name=KVORUM_CLUSTER__VERSION_MAX,extraEnv[0].value=10"], "can still return"),
+        ("0.13.0", False, ["image.tag=0.13.0"], None),
+        ("0.14.0", True, [], "no way back"),
+        ("0.14.0", True, [f"config.cluster.version_max={NEWEST}"], "no way back"),
+        ("0.14.0", False, [], None),
+    ],
+)
+def test_notes_warn_only_if_the_cluster_version_will_rise(version, pinned, values, said, tmp_path):
     """The label of the StatefulSet names the release that runs."""
     running = Running()
     running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
+    annotations = running.statefulset["spec"]["template"]["metadata"]["annotations"]
+    annotations["kvorum.io/config"] += f"[cluster]\nversion_max = {NEWEST - 1}\n" * pinned
 
-    printed = notes(chart=running.chart(tmp_path))
+    printed = notes(*values, chart=running.chart(tmp_path))
 
-    assert ("there is no way back" in printed) is warned
+    assert re.findall("no way back|can still return", printed) == ([said] if said else [])
 
 
 @pytest.mark.parametrize("claim", ["data-kvorum-1", "data-other-0"])
