@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import re
 import textwrap
+import tomllib
 
 import pytest
 import yaml
 
+from cluster.release import CHART
 from cluster.rendering import needs_helm, notes, refusal, render
+from kvorum.cli.target import POD_FILES
 from kvorum.security.accounts import Grant, hash_of
 from kvorum.security.declared import read_declared
 from kvorum_client.subspace import Subspace
@@ -39,7 +42,7 @@ def test_node_reads_what_the_values_declare(tmp_path):
     declared = read_declared(file)
 
     assert declared.closed
-    assert sorted(declared.users) == ["kvorum-backup", "ops.x@y", "shop"]
+    assert sorted(declared.users) == ["kvorum-backup", "kvorum-pods", "ops.x@y", "shop"]
     assert declared.users["shop"].grants[0].begin == Subspace(("shop", "eu")).prefix
     assert declared.users["ops.x@y"].tokens == (hash_of("t" * 32),)
     assert declared.users["ops.x@y"].grants == (Grant("write", b"f", 'a"<é'.encode(), 'a"<ê'.encode()),)
@@ -67,6 +70,41 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
     assert pod["spec"]["serviceAccountName"] == "web"
     assert pod["spec"]["volumes"][0]["projected"]["sources"][1]["configMap"]["name"] == "kvorum-data-ca"
     assert {key[1] for key in objects({"access": {"users": {"shop": SHOP}, "publishCa": False}})} == {"data"}
+
+
+@pytest.mark.parametrize(
+    ("values", "administer"),
+    [
+        ({}, True),
+        ({"http": {"admin": "nobody"}}, False),
+        ({"config": {"http": {"admin": "nobody"}}}, False),
+        ({"tls": {"mode": "secret", "secretName": "ours"}}, False),
+        ({"tls": {"mode": "cert-manager", "issuerRef": {"name": "shared"}}}, False),
+    ],
+)
+def test_certificate_of_the_pods_is_an_administrators_only_with_a_ca_of_their_own(values, administer):
+    """Commands look for it beside the CA that a program's URL names."""
+    made = objects(values)
+    (container,) = made["StatefulSet", "data", "kvorum"]["spec"]["template"]["spec"]["containers"]
+    declared = tomllib.loads(made["ConfigMap", "data", "kvorum-access"]["data"]["access.toml"])["users"]
+
+    assert ({"name": "tls", "mountPath": str(POD_FILES), "readOnly": True} in container["volumeMounts"]) is administer
+    assert [user["certificates"] for user in declared.values()] == [
+        ["kvorum-headless.data.svc.cluster.local"]
+    ] * administer
+
+
+def test_values_for_production_make_all_that_their_users_need():
+    """Helm's notes find nothing to warn of."""
+    text = (CHART / "values-production.yaml").read_text()
+    made = render(file=text)
+    accounts = {
+        (each["metadata"]["namespace"], each["metadata"]["name"]) for each in made if each["kind"] == "ServiceAccount"
+    }
+
+    assert accounts > {("data", "ops"), ("shop", "web")}
+    assert {each["kind"] for each in made} > {"Namespace", "ServiceMonitor", "PrometheusRule", "Deployment"}
+    assert "WARNING" not in notes(file=text)
 
 
 @pytest.mark.parametrize(

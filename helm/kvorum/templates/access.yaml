@@ -8,7 +8,18 @@
 {{/* The audience that the nodes demand of a ServiceAccount's token. */}}
 {{- define "kvorum.access.audience" -}}{{ dig "discovery" "audience" "kvorum" (.Values.config | default dict) }}{{- end -}}
 
-{{/* The declared users by name, with that of the backups. */}}
+{{/*
+Not empty if commands in the pods are administrators, by the nodes' certificate. They could make themselves one anyway,
+unless http.admin is nobody. Any CA but the cluster's own might sign the same name for somebody else.
+*/}}
+{{- define "kvorum.access.podsAdminister" -}}
+{{- $config := .Values.config | default dict -}}
+{{- $ownCa := or (eq .Values.tls.mode "generated") (and (eq .Values.tls.mode "cert-manager") (not .Values.tls.issuerRef)) -}}
+{{- $otherFiles := compact (values (pick ($config.tls | default dict) "ca_file" "cert_file")) -}}
+{{- if and .Values.closed $ownCa (not $otherFiles) (ne (toString (($config.http).admin | default .Values.http.admin)) "nobody") }}true{{ end -}}
+{{- end -}}
+
+{{/* The declared users by name, with those of the backups and of the pods. */}}
 {{- define "kvorum.access.users" -}}
 {{- $users := dict -}}
 {{- range $name, $user := .Values.access.users -}}
@@ -26,6 +37,14 @@
 {{- fail (printf "access.users.%s: the chart declares this user for the backups; choose another name" $backup) -}}
 {{- end -}}
 {{- $_ := set $users $backup (dict "serviceAccounts" (list (printf "%s/%s" .Release.Namespace $backup)) "grants" (list (dict "rights" (list "backup")))) -}}
+{{- end -}}
+{{- if include "kvorum.access.podsAdminister" . -}}
+{{- $pods := printf "%s-pods" (include "kvorum.fullname" .) -}}
+{{- if hasKey $users $pods -}}
+{{- fail (printf "access.users.%s: the chart declares this user for commands in its pods; choose another name" $pods) -}}
+{{- end -}}
+{{- $certificate := printf "%s.%s.svc.%s" (include "kvorum.headless" .) .Release.Namespace .Values.clusterDomain -}}
+{{- $_ := set $users $pods (dict "certificates" (list $certificate) "grants" (list (dict "rights" (list "admin")))) -}}
 {{- end -}}
 {{- toYaml $users -}}
 {{- end -}}

@@ -154,6 +154,12 @@ spec:
               mountPath: /etc/kvorum-tls
               readOnly: true
             {{- end }}
+            {{- if include "kvorum.access.podsAdminister" . }}
+            # For commands in the pod. The URL of a program names its CA here.
+            - name: tls
+              mountPath: /var/run/secrets/kvorum
+              readOnly: true
+            {{- end }}
             {{- with include "kvorum.restore.mounts" . }}
             {{- trim . | nindent 12 }}
             {{- end }}

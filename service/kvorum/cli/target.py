@@ -28,6 +28,8 @@ LOCALHOST: Final = "localhost:9090"
 TIMEOUT_S: Final = 15.0
 _INSTEAD_OF_URL: Final = frozenset({"endpoints", "backup", "from_directory"})
 """The options that say where a command gets its data, as a URL does."""
+POD_FILES: Final = Path("/var/run/secrets/kvorum")
+"""A program's pod has the CA here. A node's pod also has the nodes' certificate, if that is an administrator's."""
 
 
 @dataclass(frozen=True)
@@ -162,12 +164,18 @@ def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:
     files = tls_of_environment()
     trusted = files if flags.get("ca_file") or address.tls.ca_file is None else address.tls
     own = files if flags.get("cert_file") or address.tls.cert_file is None else address.tls
+    if own.cert_file is None and (pod := _tls_of_pod()) and trusted.ca_file == pod.ca_file:
+        return pod
     return Tls(trusted.ca_file, own.cert_file, own.key_file)
 
 
 def _tls_without_url(context: typer.Context) -> Tls | None:
     """Only a CA turns TLS on. A command that seems to lack it by mistake does not connect in plain text."""
     files = tls_of_environment()
+    # Commands that use the HTTP port need no certificate in a pod, and so still work after it has expired.
+    asks_own_node = _source(context, "endpoints").startswith("DEFAULT") and "http_endpoints" not in context.params
+    if asks_own_node and not (files.cert_file or _tls_flag(context.find_root().params)) and (pod := _tls_of_pod()):
+        return pod
     if files.ca_file:
         return files
     if "endpoints" in context.params:
@@ -175,6 +183,11 @@ def _tls_without_url(context: typer.Context) -> Tls | None:
         if flag := _tls_flag(context.find_root().params):
             usage_error(f"{flag} asks for TLS, but no CA is named. Add --ca-file, or give a URL with kvorums://")
     return None
+
+
+def _tls_of_pod() -> Tls | None:
+    ca, cert, key = (str(POD_FILES / name) for name in ("ca.crt", "tls.crt", "tls.key"))
+    return Tls(ca, cert, key) if os.access(key, os.R_OK) else None
 
 
 def _tls_flag(flags: dict[str, Any]) -> str | None:

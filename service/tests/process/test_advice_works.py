@@ -10,16 +10,15 @@ from pathlib import Path
 import pytest
 from typer.testing import CliRunner
 
+from kvorum.cli import target
 from kvorum.cli.commands import app
 from kvorum.status.advice import Site
 from tests.process.console_page import command, started
-from tests.support.command_lines import commands
+from tests.support.certificates import Authority
 from tests.support.damage import OFTEN, fill, is_damaged, outvote
 from tests.support.harness import administer, kvorum
 from tests.support.waiting import eventually
-from tests.unit.status.advised import advised_lines, in_runbooks, runs_elsewhere
-
-REFUSED = re.compile("UNAUTHENTICATED|PERMISSION_DENIED|token|Missing|Usage:")
+from tests.unit.status.advised import REFUSED, for_a_pod
 
 
 async def shell(line, folder, **variables):
@@ -30,20 +29,30 @@ async def shell(line, folder, **variables):
     return done.returncode
 
 
-async def test_commands_for_a_pod_need_no_token(make_cluster):
-    """All of the runbooks and the ways out that name no URL. Other refusals are right: there is only one node."""
-    _, node = await started(make_cluster)
-    await command(node, "access", "close")
-    advised = [words for line in advised_lines(in_pods=True) for words in commands(line)]
-    for_pod = {tuple(words) for words in (*advised, *in_runbooks()) if not runs_elsewhere(words)}
+def _defaults(words, node):
+    """The node's port stands in for 9090."""
+    defaults = {"endpoints": node.endpoint}
+    return {words[0]: defaults | dict.fromkeys(words[1:2], defaults)}
+
+
+@pytest.mark.slow
+async def test_commands_for_a_pod_need_no_token(make_cluster, tmp_path, monkeypatch):
+    """All of the runbooks and the ways out. Other refusals are right: there is one node, and it has no data."""
+    authority = Authority(tmp_path / "pod")
+    _, node = await started(make_cluster, authority.settings("localhost", "127.0.0.1", "pods"))
+    for words in ("user add kvorum-pods --certificate pods", "grant kvorum-pods admin", "access close"):
+        await command(node, *words.split())
+    monkeypatch.setattr(target, "POD_FILES", authority.folder)
+    advised = for_a_pod(f"kvorums://{node.endpoint}/shop?ca_file={authority.file}")
 
     async def complaint(*words):
-        done = await asyncio.to_thread(CliRunner().invoke, app, words, env={"KVORUM_ENDPOINTS": node.endpoint})
+        done = await asyncio.to_thread(CliRunner().invoke, app, words, default_map=_defaults(words, node))
         return done.stderr if done.exit_code and REFUSED.search(done.stderr) else None
 
-    assert len(for_pod) > 10
-    assert await complaint("lease", "list")
-    assert {words: said for words in sorted(for_pod) if (said := await complaint(*words))} == {}
+    assert len(advised) > 30
+    assert await complaint("lease", "list", "--endpoints", node.endpoint)  # another cluster gets no certificate
+    once = [(*words, "--seconds=0.1") if words[0] == "top" else words for words in advised]
+    assert {words: said for words in once if (said := await complaint(*words))} == {}
 
 
 @pytest.mark.extended

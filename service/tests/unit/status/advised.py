@@ -17,6 +17,8 @@ _MORE = [
     [page(members=seats({}, {"sickness": "damaged"}))],
     [page(members=seats({}, DOWN, DOWN), kubernetes=POD | {"surplus_members": [1, 2]})],
 ]
+REFUSED = re.compile("UNAUTHENTICATED|PERMISSION_DENIED|token|certificate|[Mm]issing|Usage:")
+"""In the message of a command that has failed for its rights or its form."""
 
 
 def advised_lines(*, in_pods, options=None):
@@ -38,5 +40,13 @@ def in_runbooks():
 
 
 def runs_elsewhere(words):
-    """Whether a command says that it needs a program's URL, a backup or the store's credentials, which no pod has."""
-    return bool({"--url", "--backup", "--endpoints", "PREFIX"} & set(words))
+    """Whether a command says that it writes a file, or needs the store's credentials or a host outside Kubernetes."""
+    return bool({"export", "--endpoints", "--endpoint", "PREFIX"} & set(words))
+
+
+def for_a_pod(url):
+    """The commands of the runbooks and the ways out that a node's pod runs, with values for their placeholders."""
+    advised = [words for line in advised_lines(in_pods=True) for words in commands(line)]
+    values = {"URL": url, "SITE_URL": url, "OPTION": "--prefix=none"}
+    found = (words for words in (*advised, *in_runbooks()) if not runs_elsewhere(words))
+    return sorted({tuple(url if "://" in word else values.get(word, word) for word in words) for words in found})
