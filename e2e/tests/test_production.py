@@ -81,7 +81,7 @@ def check_access(release, url):
     assert "('shop', 'order'" in top.stdout
     assert "order" in in_pod(release, "kvorum", "range", "--url", url, "--limit=1").stdout
     token = release.kubectl("create", "token", "ops", "--audience", "kvorum")
-    line = "KVORUM_TOKEN=$(cat) kvorum --ca-file /etc/kvorum-tls/ca.crt top"
+    line = "KVORUM_TOKEN=$(cat) KVORUM_TLS__CA_FILE=/etc/kvorum-tls/ca.crt kvorum top"
     assert in_pod(release, "sh", "-c", line, given=token).stdout.startswith("3 of 3 nodes")
 
 

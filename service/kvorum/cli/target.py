@@ -164,17 +164,13 @@ def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:
     files = tls_of_environment()
     trusted = files if flags.get("ca_file") or address.tls.ca_file is None else address.tls
     own = files if flags.get("cert_file") or address.tls.cert_file is None else address.tls
-    if own.cert_file is None and (pod := _tls_of_pod()) and trusted.ca_file == pod.ca_file:
-        return pod
-    return Tls(trusted.ca_file, own.cert_file, own.key_file)
+    return _with_certificate_of_pod(Tls(trusted.ca_file, own.cert_file, own.key_file))
 
 
 def _tls_without_url(context: typer.Context) -> Tls | None:
     """Only a CA turns TLS on. A command that seems to lack it by mistake does not connect in plain text."""
     files = tls_of_environment()
-    # Commands that use the HTTP port need no certificate in a pod, and so still work after it has expired.
-    asks_own_node = _source(context, "endpoints").startswith("DEFAULT") and "http_endpoints" not in context.params
-    if asks_own_node and not (files.cert_file or _tls_flag(context.find_root().params)) and (pod := _tls_of_pod()):
+    if not files.cert_file and _asks_own_node(context) and (pod := _tls_of_pod()):
         return pod
     if files.ca_file:
         return files
@@ -183,6 +179,18 @@ def _tls_without_url(context: typer.Context) -> Tls | None:
         if flag := _tls_flag(context.find_root().params):
             usage_error(f"{flag} asks for TLS, but no CA is named. Add --ca-file, or give a URL with kvorums://")
     return None
+
+
+def _asks_own_node(context: typer.Context) -> bool:
+    """On its client port. Commands of the HTTP port need no certificate, and so work after it has expired."""
+    is_default = _source(context, "endpoints").startswith("DEFAULT")
+    return is_default and "http_endpoints" not in context.params and not _tls_flag(context.find_root().params)
+
+
+def _with_certificate_of_pod(tls: Tls) -> Tls:
+    """Only for the pod's own CA: another cluster would refuse the certificate."""
+    pod = _tls_of_pod()
+    return pod if pod and tls == Tls(pod.ca_file) else tls
 
 
 def _tls_of_pod() -> Tls | None:
