@@ -24,14 +24,13 @@ pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
 
 PAGE = (ROOT / "docs/operations/install.md").read_text(encoding="utf-8")
 PREFIX = f"s3://{BUCKET}/kvorum/"
-RATE = 5
-WRITER = f"""
+WRITER = """
 import itertools, time, kvorum
 with kvorum.connect() as db:
     for number in itertools.count():
         db.set(("order", number), number)
-        print("wrote", number)
-        time.sleep(-time.time() % (1 / {RATE}))
+        print("wrote", time.time())
+        time.sleep(0.2)
 """
 
 
@@ -93,8 +92,8 @@ def check_backups(release):
     assert ".snapshot" in listed
 
 
-def check_commits_across_a_failover(release, folder):
-    """The tile is read every second. A pause of the writer may halve its rate between two scrapes."""
+def check_commits_across_a_failover(release, shop, folder):
+    """The tile stays within the rates that the writer has had, in any five seconds."""
     values = monitoring.SERVICE_MONITOR | monitoring.RULES | monitoring.DASHBOARD
     rendered = release.template(values | {"metrics.serviceMonitor.interval": "5s"})
     made = {each["kind"]: each for each in yaml.safe_load_all(rendered) if each}
@@ -105,11 +104,15 @@ def check_commits_across_a_failover(release, folder):
     with monitoring.watch(release, watched, folder) as prometheus:
         wait_until(lambda: prometheus.query(query) or not_yet("no data"), "the tile shows a rate", 90)
         release.delete_pod(release.leader())
+        begun = int(time.time())
         for _ in range(40):
-            shown += prometheus.query(query) or [0]
+            shown += prometheus.query(query) or [-1]
             time.sleep(1)
-    say(f"Commits: {[round(rate, 1) for rate in shown]}")
-    assert all(RATE / 2 < rate < RATE * 2 for rate in shown)
+        ended = int(time.time())
+    wrote = [float(moment) for moment in re.findall(r"wrote (\S+)", shop("logs", "program"))]
+    rates = [sum(end - 5 < moment <= end for moment in wrote) / 5 for end in range(begun - 10, ended)]
+    say(f"Commits: {[round(rate, 1) for rate in shown]}, the writer: {rates}")
+    assert all(max(min(rates) - 1, 0) < rate < max(rates) + 1 for rate in shown)
     release.ready(3)
 
 
@@ -125,7 +128,7 @@ def test_one_install_gives_a_cluster_for_production(release, shop, store, tmp_pa
 
     check_access(release, url)
     check_backups(release)
-    check_commits_across_a_failover(release, tmp_path)
+    check_commits_across_a_failover(release, shop, tmp_path)
 
     refused = {}
     for words in sorted(for_a_pod(url), key=lambda words: words[0] == "member"):
