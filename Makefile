@@ -187,15 +187,15 @@ OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_
 # The third collects the browser's tests, and this environment has no Playwright.
 OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands or suites_are_the_whole)'
 
-oldest: $(OLDEST)/.ready ## run the tests of make test with each library at its lower bound
-	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
+oldest: $(OLDEST)/.ready ## run the basic tests with each library at its lower bound
+	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=basic $(OLDEST_TESTS) $(TESTS)
 
 oldest-celery: $(OLDEST)/.ready ## the same for the tests of make celery
 	@$(MAKE) --no-print-directory celery CELERY=$(OLDEST)
 
 oldest-rest: $(OLDEST)/.ready ## the same for the back ends, Celery's own tests, real clusters and the other quick tests
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)"
-	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=not-short $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
+	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile --suite=not-basic $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
 	@$(MAKE) --no-print-directory celery-suite CELERY=$(OLDEST)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
@@ -320,6 +320,11 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv --without-pip .venv/lock && $(BIN)/python -m pip --python .venv/lock install --quiet pip-tools; }
 	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock .ci/requirements-{frameworks,django,celery,oldest}.lock
+
+dear-tests: $(READY) ## measure the basic tests, and list those that make test leaves to make test-rest
+	@rm -f build/basic.times
+	@KVORUM_TEST_TIMES=build/basic.times $(PYTEST) --suite=basic
+	@PYTHONPATH=service:client $(BIN)/python -m tests.support.dear build/basic.times
 
 docs: $(READY) ## build the documentation site in build/site
 	@$(BIN)/python docs/scripts/build_site.py

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 WORKERS_PER_CORE = 3
-SHORT_WORKERS_PER_CORE = 2
-"""The short tests wait less, and each worker must first collect them."""
+WORKERS_PER_CORE_OF = {"short": 1, "basic": 2}
+"""These suites wait less, and each worker must first collect them."""
 WORKERS_MAX = 16
 """So many get ports of their own."""
 BYTES_PER_WORKER = 2**30
@@ -41,7 +41,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
         cores = min(cores, math.ceil(quota / period))
     with contextlib.suppress(OSError, ValueError):
         memory = min(memory, int((CGROUP / "memory.max").read_text()))
-    per_core = SHORT_WORKERS_PER_CORE if config.getoption("suite") == "short" else WORKERS_PER_CORE
+    per_core = WORKERS_PER_CORE_OF.get(config.getoption("suite"), WORKERS_PER_CORE)
     return max(1, min(cores * per_core, memory // BYTES_PER_WORKER, WORKERS_MAX))
 
 
@@ -103,3 +103,29 @@ def pytest_collection() -> Generator[None, object, object]:
         gc.collect()
         gc.freeze()
         gc.enable()
+
+
+class CollectFromBothEnds:
+    """Every second worker begins with the last file. So in a fresh clone, each compiles only half of the files."""
+
+    def __init__(self, worker: str) -> None:
+        self._is_backward = int(worker.removeprefix("gw")) % 2 == 1
+
+    @pytest.hookimpl(wrapper=True)
+    def pytest_make_collect_report(self, collector: pytest.Collector) -> Generator[None, pytest.CollectReport, object]:
+        report = yield
+        if self._is_backward and isinstance(collector, pytest.Directory):
+            report.result.reverse()
+        return report
+
+    @pytest.hookimpl(wrapper=True, tryfirst=True)
+    def pytest_collection_modifyitems(self, items: list[pytest.Item]) -> Generator[None]:
+        """All workers need the same order."""
+        items.sort(key=lambda item: item.nodeid.partition("::")[0])
+        yield
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    """A plugin that is registered so late sorts before pytest-randomly shuffles."""
+    if hasattr(config, "workerinput") and config.getoption("suite") == "short":
+        config.pluginmanager.register(CollectFromBothEnds(config.workerinput["workerid"]))

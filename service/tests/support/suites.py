@@ -4,27 +4,32 @@ The pytest plugin that divides the tests into three suites: short, long and exte
 A test is long if its folder or one of its markers says that it is expensive, or needs a tool. The marker `essential`
 makes it short all the same; `essential(cases=2)` does so for its first two cases. The marker `extended` leaves a test
 to the release check; `extended(after=2)` keeps its first two cases in CI. Every other test is short.
+
+`dear_tests.txt` has the last word: a short test that it lists is long. Those and the short ones are the basic tests.
 """
 
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
 
 if TYPE_CHECKING:
     from collections.abc import Generator
-    from pathlib import Path
 
 LONG_FOLDERS = re.compile(r"e2e/|service/tests/(crash|process|releases|sim)/")
 LONG_MARKERS = {"needs", "process", "slow"}
+DEAR_FILE = Path(__file__).parents[1] / "dear_tests.txt"
+DEAR = set(DEAR_FILE.read_text(encoding="utf-8").splitlines())
 CHOICES = {
     "short": {"short"},
-    "long": {"long"},
+    "long": {"dear", "long"},
     "extended": {"extended"},
-    "ci": {"short", "long"},
-    "not-short": {"long", "extended"},
+    "ci": {"short", "dear", "long"},
+    "basic": {"short", "dear"},
+    "not-basic": {"long", "extended"},
 }
 
 
@@ -33,8 +38,17 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--suite", choices=list(CHOICES), help="run only this suite; ci means short and long")
 
 
+def function_of(test: str) -> str:
+    """A test's name without its case and its group."""
+    return re.split(r"[\[@]", test, maxsplit=1)[0]
+
+
+def _name_of(path: Path, config: pytest.Config) -> str:
+    return path.as_posix().removeprefix(f"{config.rootpath.as_posix()}/")
+
+
 def _in_long_folder(path: Path, config: pytest.Config) -> bool:
-    return bool(LONG_FOLDERS.match(path.as_posix().removeprefix(f"{config.rootpath.as_posix()}/")))
+    return bool(LONG_FOLDERS.match(_name_of(path, config)))
 
 
 def _is_among_first_cases(item: pytest.Item, marker: pytest.Mark, keyword: str) -> bool:
@@ -59,17 +73,21 @@ def _is_extended(item: pytest.Item) -> bool:
 
 
 def _suite_of(item: pytest.Item) -> str:
+    basic = "short" if DEAR.isdisjoint([function_of(item.nodeid), item.nodeid.partition("::")[0]]) else "dear"
     if _is_essential(item):
-        return "short"
+        return basic
     if _is_extended(item):
         return "extended"
     markers = {marker.name for marker in item.iter_markers()}
-    return "long" if markers & LONG_MARKERS or _in_long_folder(item.path, item.config) else "short"
+    return "long" if markers & LONG_MARKERS or _in_long_folder(item.path, item.config) else basic
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
     """Every worker imports what is collected, so the short suite leaves out files and folders with no test for it."""
-    if config.getoption("suite") != "short" or not _in_long_folder(collection_path, config):
+    suite = config.getoption("suite")
+    if suite == "short" and _name_of(collection_path, config) in DEAR:
+        return True
+    if suite not in {"short", "basic"} or not _in_long_folder(collection_path, config):
         return None
     files = collection_path.rglob("test_*.py") if collection_path.is_dir() else [collection_path]
     return not any(b"essential" in file.read_bytes() for file in files) or None
