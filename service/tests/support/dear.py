@@ -15,8 +15,10 @@ KEPT = (
     "service/tests/process/test_failover.py::test_killed_leader_is_replaced",
     "service/tests/releases/test_old_tasks.py",
     "service/tests/sim/test_smoke.py",
+    "service/tests/sim/test_held_leases.py",
+    "client/tests/test_client_addresses.py::test_new_client_passes_a_silent_pod",
 )
-"""Whatever they cost: three real nodes with a killed leader, old data, and whole histories with faults."""
+"""Whatever they cost: three real nodes with a killed leader, old data, whole histories, and two cheap catchers."""
 CATCHERS = tuple({f"service/tests/{place}" for bug in BUGS for place in bug.tests})
 HEADER = "# `make test` leaves these tests and files to `make test-rest`. Written by `make dear-tests`.\n"
 

@@ -52,6 +52,10 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
 
     class FromBothEnds(LoadGroupScheduling):
         def _assign_work_unit(self, node: object) -> None:
+            # After each test, xdist walks all that the worker was ever given. So forget what is done.
+            given = self.assigned_work.get(node, {})
+            for done in [group for group, tests in given.items() if all(tests.values())]:
+                del given[done]
             if self.nodes.index(node) % COMPUTING_EVERY == 1:
                 self.workqueue.move_to_end(next(reversed(self.workqueue)), last=False)
             super()._assign_work_unit(node)

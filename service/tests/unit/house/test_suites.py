@@ -10,6 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support import dear, suites
+
 ROOT = Path(__file__).resolve().parents[4]
 TESTS = """
 import pytest
@@ -73,7 +75,7 @@ def project(pytester, monkeypatch):
 
 
 def test_folder_and_markers_choose_the_suite(project):
-    """No list names a test."""
+    """The list of dear tests names none of these."""
     project.makepyfile(**{"service/tests/unit/test_a": TESTS, "service/tests/sim/test_b": TESTS})
 
     runs = (project.runpytest(f"--suite={name}", "--collect-only", "-q") for name in ("short", "long"))
@@ -85,6 +87,41 @@ def test_folder_and_markers_choose_the_suite(project):
         "sim/test_b.py::test_nodes[0]",
     }
     assert len(long - short) == len(long) == 7
+
+
+def test_listed_test_leaves_the_short_suite_but_stays_in_ci(project, monkeypatch):
+    """A listed file likewise. The list makes no test basic."""
+    project.makepyfile(test_a=TESTS, test_b=TESTS)
+    monkeypatch.setattr(suites, "DEAR", {"test_a.py::test_nodes", "test_a.py::test_slow", "test_b.py"})
+
+    names = ("short", "long", "ci", "basic", "not-basic")
+    runs = (project.runpytest(f"--suite={name}", "--collect-only", "-q") for name in names)
+    short, long, in_ci, basic, others = ({line for line in run.outlines if "::" in line} for run in runs)
+
+    assert short == {"test_a.py::test_plain"}
+    assert basic == {f"test_{file}.py::test_{name}" for file in "ab" for name in ("plain", "nodes[0]")}
+    assert sorted([*short, *long]) == sorted([*basic, *others]) == sorted(in_ci)
+    assert len(in_ci) == 10
+
+
+@pytest.mark.parametrize("slowness", [1, 10])
+def test_list_names_the_dearest_tests_on_any_machine(slowness):
+    """The cases of a test count together, and a kept test stays although it is dear."""
+    costs = {"a.py::cheap": 1, "a.py::cases[1]@a": 9, "a.py::cases[2]@a": 9, "b.py::dear": 70, dear.KEPT[0]: 11}
+    times = "".join(f"{cpu * slowness}\t0\t{test}\n" for test, cpu in costs.items())
+
+    assert dear.dear_names(times) == ["a.py::cases", "b.py"]
+
+
+@pytest.mark.extended
+def test_short_suite_has_every_layer_and_the_kept_tests():
+    """The list of dear tests must not take a whole folder of basic tests."""
+    basic = output(sys.executable, "-m", "pytest", "--collect-only", "-q", "--suite=basic").splitlines()
+    short = collected("test")
+
+    folders = {Path(test.partition("::")[0]).parent for test in basic if "::" in test}
+    assert {Path(test.partition("::")[0]).parent for test in short} == folders
+    assert all(any(test.startswith(kept) for test in short) for kept in dear.KEPT)
 
 
 def test_marker_leaves_a_test_or_its_later_cases_to_the_release_check(project):
