@@ -109,7 +109,7 @@ coverage: $(READY) ## run all tests, more slowly, and say how much of the code t
 ##@ Before a release; docs/internals/testing.md describes the parts
 
 RELEASE_TRIALS := sick fleet large-store teeth abuse celery-suite website
-RELEASE_CHECKS := frameworks django celery check test rest raft paxos crash \
+RELEASE_CHECKS := frameworks django celery newest check test rest raft paxos crash \
 	extended previous oldest oldest-rest languages prices power kubernetes
 # The caller's options must not narrow a part.
 RUN_WHOLE = unset MAKEFLAGS PYTEST_ADDOPTS TESTS TEETH ALGORITHM RELEASE PRODUCT PRICES CELERY_SUITE "$${!SIM_@}" "$${!CRASH_@}" "$${!ABUSE_@}"; \
@@ -178,6 +178,21 @@ old-tests: $(READY) $(FRAMEWORKS)/django/.ready $(OLDEST)/django/.ready $(FRAMEW
 
 languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.27, Node.js 26 and Apache Thrift
 	@$(BIN)/pytest client/languages/tests $(TESTS)
+
+NEWEST := build/newest
+
+# No node runs on this Python, so the tutorial's node is that of .venv.
+newest: $(NEWEST)/.ready $(READY) ## run the client's tests and the tutorial's programs on Python 3.15, without rocksdict
+	@$(NEWEST)/bin/pytest --suite=short client/tests $(TESTS)
+	@KVORUM_TEST_NODE_PYTHON="$(CURDIR)/$(BIN)/python" $(NEWEST)/bin/pytest service/tests/process/test_tutorial_programs.py
+
+# thriftpy2 has no wheel for it. Without optimization, it compiles in a fraction of the time.
+$(NEWEST)/.ready: override PYTHON_VERSION := 3.15
+$(NEWEST)/.ready: override PYTHON := 3.15
+$(NEWEST)/.ready: pyproject.toml $(LOCK)
+	$(create_venv)
+	@CPPFLAGS='-O0 -g0' $(INSTALL) --constraint $(LOCK) --editable '.[server,cbor,cron]' coverage hypothesis opentelemetry-sdk pytest-asyncio pytest-randomly pytest-timeout pytest-xdist trustme
+	@touch $@
 
 OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
 OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface channels_layer django_suites django_own_tasks key_value_backend langgraph_backend limits_backend)

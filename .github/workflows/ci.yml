@@ -16,7 +16,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [frameworks, django, celery, check, test, rest, oldest, extended, languages]
+        part: [frameworks, django, celery, newest, check, test, rest, oldest, extended, languages]
     steps:
       - uses: actions/checkout@v7
         with:
