@@ -338,14 +338,13 @@ def test_ranges_go_from_key_to_key_or_by_text(db, once, span, inside):
     """Every call that takes a range means the same keys by it."""
     db.set_many(dict.fromkeys(STORED, 1))
     bound = span.get("begin", ())
-    read = operator.call if None in [*bound] else once  # it finds no number, so it looks for floats too
-    count = operator.call if any(type(each) is int for each in bound) else once  # the floats are counted apart
+    read = operator.call if any(type(each) is int for each in bound) else once  # the floats are read apart
     assert keys(read(db.items, **span)) == inside
     assert keys(db.items(**span, reverse=True, limit=2)) == inside[::-1][:2]
     assert keys(db.run(lambda tr: tr.items(**span))) == inside
     assert [*read(db.keys, **span)] == db.run(lambda tr: tr.keys(**span)) == inside
     assert [*db.keys(**span, reverse=True, limit=2)] == inside[::-1][:2]
-    assert count(db.count, **span) == db.run(lambda tr: tr.count(**span)) == len(inside)
+    assert read(db.count, **span) == db.run(lambda tr: tr.count(**span)) == len(inside)
     db.clear(**({} if span == {"prefix": ""} else span))  # `clear` refuses an empty prefix
     assert keys(db.items()) == [key for key in STORED if key not in inside]
 
