@@ -69,6 +69,11 @@ def _unwritten(cls: Any) -> dict[str, None]:
     return {name: None for name, field in fields_of(cls).items() if not field.exclude}
 
 
+def _is_plain(value: Any, written: Any) -> bool:
+    """Whether there are no sort keys in a value: its JSON is a list, or that very value."""
+    return type(written) is list or (type(value) is type(written) and value == written)
+
+
 def _differs(value: Any, written: Any) -> bool:
     """Whether a single value is another one than its JSON. Python takes True for 1, but an index does not."""
     return not isinstance(written, list | dict) and (
@@ -81,8 +86,7 @@ def sort_keys(value: Any, written: Any, path: str) -> Iterator[tuple[str, str]]:
     cls: Any = type(value)
     if isinstance(written, dict) and (unwritten := _unwritten(cls)):
         for name, inner in (unwritten | written).items():
-            held, kind = getattr(value, name, inner), type(inner)
-            if kind is not list and not (type(held) is kind and held == inner):  # else it has no sort keys
+            if not _is_plain(held := getattr(value, name, inner), inner):
                 yield from sort_keys(held, inner, f"{path}.{name}" if path else name)
     elif isinstance(value, bytes) or _differs(value, written):
         with suppress(TypeError):  # such as a URL, which sorts as its text

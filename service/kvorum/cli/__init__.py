@@ -65,8 +65,7 @@ def _prepare_output() -> None:
 
 def _go_on_without(problem: ImportError) -> NoReturn:
     """Run a worker, which needs no extra, or say which extra is missing."""
-    is_advice = isinstance(problem, ModuleNotFoundError) or isinstance(problem.__cause__, ModuleNotFoundError)
-    if problem.name is None and is_advice:  # the client names the extra
+    if _is_advice(problem):
         _end(str(problem))
     if not isinstance(problem, ModuleNotFoundError) or problem.name is None or problem.name.startswith("kvorum"):
         raise problem
@@ -76,6 +75,12 @@ def _go_on_without(problem: ImportError) -> NoReturn:
         _collector.resume()
         raise SystemExit(worker.main(sys.argv[2:])) from None
     _end(_advice(problem.name, next((word for word in sys.argv[1:] if not word.startswith("-")), "")))
+
+
+def _is_advice(problem: ImportError) -> bool:
+    """Whether the client has raised it, and names the extra itself."""
+    is_missing = isinstance(problem, ModuleNotFoundError) or isinstance(problem.__cause__, ModuleNotFoundError)
+    return problem.name is None and is_missing
 
 
 def _advice(module: str, command: str) -> str:

@@ -208,16 +208,19 @@ class EmbeddedNode:
                     self._node.halt()  # so that the directory can be opened again
             self._loop.close()
         finally:
-            if self._in_memory and self.directory is not None:
-                shutil.rmtree(self.directory, ignore_errors=True)
-            if self._claim is not None:
-                self._claim.close()
-            del _nodes[self.directory or self]
+            self._release_directory()
             self._ended.set_result(None)
             for connection in list(self._unaccepted):
                 connection.close()
             if not self._opened.done():
                 self._opened.set_exception(self._failure)
+
+    def _release_directory(self) -> None:
+        if self._in_memory and self.directory is not None:
+            shutil.rmtree(self.directory, ignore_errors=True)
+        if self._claim is not None:
+            self._claim.close()
+        del _nodes[self.directory or self]
 
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)

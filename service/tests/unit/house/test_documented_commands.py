@@ -10,18 +10,20 @@ from tests.support.command_lines import ROOT, code_of, commands, complaint
 
 
 @pytest.mark.slow
-def test_every_documented_command_parses():
+def test_every_documented_command_parses(monkeypatch):
     """Commands, options, their order, and the types and number of arguments are right."""
     pages = subprocess.check_output(["git", "ls-files", "*.md", "*/NOTES.txt"], cwd=ROOT, text=True).split()
     found = [(page, words, whole) for page in pages for code, whole in code_of(page) for words in commands(code)]
 
     assert len(found) > 100
     assert {"README.md", "helm/kvorum/templates/NOTES.txt"} <= {page for page, _, _ in found}
-    wrong = [
-        f"{page}: kvorum {shlex.join(words)}: {said}"
-        for page, words, whole in found
-        if (said := complaint(words, whole=whole))
-    ]
+    wrong = []
+    for page, words, whole in found:
+        with monkeypatch.context() as shell:
+            if "export KVORUM_URL=" in (ROOT / page).read_text(encoding="utf-8"):
+                shell.setenv("KVORUM_URL", "kvorum://localhost/app")
+            if said := complaint(words, whole=whole):
+                wrong.append(f"{page}: kvorum {shlex.join(words)}: {said}")
     assert not wrong, "\n".join(wrong)
 
 
