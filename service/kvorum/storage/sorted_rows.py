@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-NODE_KEYS_MAX: Final = 64
+NODE_KEYS_MAX: Final = 32
 """A write copies one node of each level."""
 
 type Change = tuple[bytes, bytes | None, bytes | None]
