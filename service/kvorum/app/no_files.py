@@ -32,7 +32,7 @@ class _Unwritten:
     incarnation = 1
     cluster_id: bytes | None = None
     doubted = False
-    store = "memory"
+    engine = store = "memory"
 
     def set_cluster_id(self, cluster_id: bytes | None) -> None:
         self.cluster_id = cluster_id
