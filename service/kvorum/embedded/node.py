@@ -508,7 +508,7 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
             if claim is None and is_served(path / NODE):
                 msg = f"another process shares {path} with others"
                 raise DirectoryInUseError(msg, holder_of(path))
-            node = EmbeddedNode(path, None if claim is None else claim(path / NODE), in_memory=False)
+            node = EmbeddedNode(path, _claim_files(path, claim), in_memory=False)
             _used = True
             node.start()
         elif claim is None and node.is_shared:
@@ -516,6 +516,16 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
             msg = f"this process shares {path} with others"
             raise DirectoryInUseError(msg, str(os.getpid()))
         return node
+
+
+def _claim_files(path: Path, claim: Callable[[Path], Claim | None] | None) -> Claim | None:
+    claimed = None if claim is None else claim(path / NODE)
+    if (path / NODE / IN_MEMORY).exists():
+        if claimed is not None:
+            claimed.close()
+        msg = f"{path} led to a database in memory, which has ended with its process"
+        raise StartupError(msg)
+    return claimed
 
 
 def holder_of(directory: Path) -> str:

@@ -13,6 +13,7 @@ import time_machine
 
 import kvorum
 from kvorum.app.administration.access import AccessAdministration
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.backends.cache import Cache
 from tests.support.fork_server import run
 from tests.support.waiting import until
@@ -135,3 +136,26 @@ def test_full_memory_refuses_writes_and_takes_deletes(monkeypatch: pytest.Monkey
         until(is_refused, "a write is refused", pause=0.001)
         db.delete("first")
         assert db.get("first") is None
+
+
+def test_shared_memory_of_a_dead_process_says_that_it_has_ended(tmp_path) -> None:
+    """The children of a killed test run get no empty database, and no advice on how to repair a data directory."""
+    program = f"""
+import os, tempfile
+from kvorum_client.database.opening.embedded import open_shared_memory
+tempfile.tempdir = {str(tmp_path)!r}
+print(open_shared_memory(), flush=True)
+os._exit(1)
+"""
+    url = run([sys.executable, "-c", program]).stdout.strip()
+
+    with pytest.raises(kvorum.KvorumError, match="in memory, which has ended"):
+        kvorum.connect(url)
+
+
+async def test_node_tells_its_figures() -> None:
+    """Durable caches, topics, watches and `kvorum space` ask for them."""
+    async with kvorum.connect_async("memory:") as db:
+        figures, _ = await Inspector(db.client).figures()
+
+    assert 0 < figures["bytes"] < figures["free_bytes"]
