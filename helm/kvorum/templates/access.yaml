@@ -16,7 +16,12 @@ unless http.admin is nobody. Any CA but the cluster's own might sign the same na
 {{- $config := .Values.config | default dict -}}
 {{- $ownCa := or (eq .Values.tls.mode "generated") (and (eq .Values.tls.mode "cert-manager") (not .Values.tls.issuerRef)) -}}
 {{- $otherFiles := compact (values (pick ($config.tls | default dict) "ca_file" "cert_file")) -}}
-{{- if and .Values.closed $ownCa (not $otherFiles) (ne (toString (($config.http).admin | default .Values.http.admin)) "nobody") }}true{{ end -}}
+{{- $admin := dig "http" "admin" .Values.http.admin $config -}}
+{{- range .Values.extraEnv -}}
+{{- if eq (upper .name) "KVORUM_HTTP__ADMIN" }}{{ $admin = .value }}{{ end -}}
+{{- if has (upper .name) (list "KVORUM_TLS__CA_FILE" "KVORUM_TLS__CERT_FILE") }}{{ $otherFiles = true }}{{ end -}}
+{{- end -}}
+{{- if and .Values.closed $ownCa (not $otherFiles) (has (toString $admin | lower) (list "local" "anyone" "true")) }}true{{ end -}}
 {{- end -}}
 
 {{/* The declared users by name, with those of the backups and of the pods. */}}
