@@ -4,7 +4,7 @@
 image:
   repository: registry.example/kvorum
 
-# For up to 1,000 programs and about 5 GiB of data (docs/operations/production.md).
+# For up to 1,000 programs, and 2 GiB of small values or 4 GiB of large ones (docs/operations/production.md).
 resources:
   requests: {cpu: 1, memory: 1Gi}
 storage:

@@ -19,7 +19,7 @@ import kvorum
 from kvorum.testing._ignored_setting import MODES, files_in, first_line
 from kvorum.testing.cluster import LocalCluster, LocalNode
 from kvorum.testing.process import START_S
-from kvorum_idl.extras import advice_for_node
+from kvorum_idl.extras import EXTRAS, advice, advice_for_node
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
@@ -160,6 +160,8 @@ class ClusterOfTest:
 @pytest.fixture
 def kvorum_db() -> Iterator[kvorum.Database]:
     """An empty in-memory `kvorum.Database`."""
+    if lack := advice("kvorum_db", EXTRAS["memory"], "memory"):
+        pytest.fail(lack, pytrace=False)
     with kvorum.connect("memory:") as db:
         yield db
 

@@ -91,6 +91,15 @@ with kvorum.connect("memory:") as db:
     assert (ended.stdout, ended.stderr) == ("1\n", "")
 
 
+def test_fixture_names_a_missing_library_without_a_traceback(request, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The fault is in the installation, not in kvorum's code."""
+    monkeypatch.setitem(sys.modules, "uvloop", None)
+
+    with pytest.raises(pytest.fail.Exception, match=r"^kvorum_db needs uvloop: .*\[memory\]") as failed:
+        request.getfixturevalue("kvorum_db")
+    assert not failed.value.pytrace
+
+
 def test_forked_child_opens_databases_of_its_own(tmp_path) -> None:
     """Only RocksDB does not survive a fork, and the parent has not used it."""
     program = f"""
