@@ -53,6 +53,7 @@ def tell_retention(site, retention_s):
         site.world.process(node).server.edge.overview = lambda _rights: json.dumps({"retention_s": retention_s})
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize(
     ("told_s", "every_s", "most"), [(300, 1, 2), (300, 8, 2), (300, 25, 4), (20, 5, 5), (None, 1, 3)]
 )

@@ -69,6 +69,7 @@ def python(tmp_path):
     return run
 
 
+@pytest.mark.extended(after=4)
 @pytest.mark.parametrize(
     ("module", "command"),
     [
@@ -92,6 +93,7 @@ def test_tasks_schedules_and_hooks_of_a_script_are_named_after_its_module(python
     assert f"names: {module}.publish {module}.Print {module}.publish {module}.alarm\n" in python(*command.split())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("start_method", ["fork", "spawn"])
 def test_worker_in_a_spawned_child_runs_the_jobs_of_both_names(python, tmp_path, monkeypatch, start_method):
     """Releases before 0.12.0 have stored the first name, and such a worker of theirs ran those jobs."""

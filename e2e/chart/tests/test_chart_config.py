@@ -34,6 +34,7 @@ def run_job(*values: str) -> tuple[int, str]:
     return done.returncode, done.stderr
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize(
     ("value", "reason", "removal"),
     [
@@ -52,6 +53,7 @@ def test_wrong_setting_is_refused_before_any_pod_stops(value: str, reason: str, 
     assert run_job(value, removal) == (0, "")
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("name", "value", "code"),
     [

@@ -473,6 +473,7 @@ def test_chart_extra_objects_are_rendered():
     assert ("ConfigMap", "kvorum-own") in found
 
 
+@pytest.mark.extended(after=6)
 @needs_helm
 @pytest.mark.parametrize(
     ("value", "said"),

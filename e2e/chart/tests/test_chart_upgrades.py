@@ -174,6 +174,7 @@ def test_notes_warn_of_a_moment_that_old_volumes_make_void(claim, tmp_path):
     assert "-c check-config" in printed
 
 
+@pytest.mark.extended(after=6)
 @pytest.mark.parametrize(
     ("states", "value", "said"),
     [
@@ -270,6 +271,7 @@ def test_chart_has_three_pods_by_default():
     assert of("Count", objects)[0]["count"] == "is 3"
 
 
+@pytest.mark.extended(after=5)
 @pytest.mark.parametrize(
     ("before", "history", "value", "after"),
     [

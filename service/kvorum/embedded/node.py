@@ -488,10 +488,12 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
         DirectoryInUseError: Another process has it open, or this one shares what it now wants for itself.
         StartupError: It cannot be used; the text says why.
     """
-    global _used  # noqa: PLW0603 - a fact about the process
     leave_to_parent()
-    if directory is None:
-        return _open_in_memory(claim)
+    return _open_in_memory(claim) if directory is None else _open_directory(directory, claim)
+
+
+def _open_directory(directory: str, claim: Callable[[Path], Claim | None] | None) -> EmbeddedNode:
+    global _used  # noqa: PLW0603 - a fact about the process
     if _inherited:
         msg = (
             "this process was forked from one that had used a file: database, and RocksDB does not survive that: "

@@ -151,6 +151,7 @@ def test_node_that_is_down_is_named_and_the_others_are_shown(cluster):
     assert f"the clients of node {cluster.spare.node_id} are missing" in done.stderr
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("start_method", ["fork", "spawn"])
 def test_worker_and_its_children_are_named_after_their_app(cluster, tmp_path, start_method):
     """The job opens a connection of the child."""

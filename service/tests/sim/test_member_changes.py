@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from kvorum_sim.process import Process
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize("seed", range(5))
 def test_member_that_missed_all_changes_follows_nodes_it_never_heard_of(seed: int) -> None:
     """A node was cut off while all others were exchanged: it takes entries from a leader unknown to it."""
@@ -267,6 +268,7 @@ def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_target_leads_already_only_if_it_led_before_the_request(seed: int) -> None:
     """Each node is asked for each target, under each leader."""

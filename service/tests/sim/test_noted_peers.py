@@ -143,6 +143,7 @@ def test_longer_copy_that_ends_in_replaced_entries_is_noticed(world):
     world.run(story())
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize("restarts", [False, True])
 def test_copy_that_has_caught_up_with_the_note_alone_stays_a_suspect(world, restarts):
     """The copy had acknowledged more than the note says."""

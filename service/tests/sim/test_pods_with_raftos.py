@@ -44,6 +44,7 @@ def test_cluster_is_formed_only_with_its_late_pod():
     pods.world.run(story())
 
 
+@pytest.mark.extended(after=2)
 @pytest.mark.parametrize("replicas", [1, 2, 4])
 def test_scaling_changes_no_member_and_an_event_says_why(replicas):
     """After scaling back, the cluster is steady again."""

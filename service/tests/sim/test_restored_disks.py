@@ -44,6 +44,7 @@ def test_node_on_an_older_copy_of_its_disk_catches_up_and_votes_again(seed: int)
     world.run(story())
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_node_on_an_older_copy_of_its_disk_elects_nobody_who_lacks_what_it_had_acknowledged(seed: int) -> None:
     """Writes are on the leader and on the node that forgot them; without the leader the other two must wait."""

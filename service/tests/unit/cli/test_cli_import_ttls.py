@@ -46,6 +46,7 @@ def ends(monkeypatch, tmp_path):
     return imported
 
 
+@pytest.mark.extended(after=1)
 @pytest.mark.parametrize(
     ("first", "options"),
     [(OLD, ["--keep-expired"]), (AHEAD, []), (None, [])],
