@@ -26,6 +26,7 @@ def missing_in_readme(*phrases):
 def test_readme_has_the_current_figures_of_speed():
     """New figures in docs/performance.md leave no old ones in the README."""
     peak, *_ = rows("performance.md", "writes a second |")
+    lasting, *_ = rows("performance.md", "writes a second, on average")
     killed, frozen = rows("performance.md", "is killed")
     performance = (ROOT / "docs/performance.md").read_text(encoding="utf-8")
     to_etcd, to_redis, _ = re.findall(r"\| \*\*([\d.]+)\*\*", performance)  # the geometric means
@@ -36,6 +37,7 @@ def test_readme_has_the_current_figures_of_speed():
 
     assert not missing_in_readme(
         f"**{median(peak[3])} times the rate** ({peak[1]} a second)",
+        f"{'the same rate' if lasting[3] == '1.0' else f'{lasting[3]} times the rate'} ({lasting[1]} a second)",
         f"etcd: {killed[2]}, or {frozen[2]} | {killed[1]}, or {frozen[1]}",
         f"{to_etcd} times etcd's rate, and {to_redis} of Redis's",
         f"{page} of the rate ({crowded_page} with four processes), or {durable_page} with the durable cache",
