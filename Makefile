@@ -183,7 +183,7 @@ NEWEST := build/newest
 
 # No node runs on this Python, so the tutorial's node is that of .venv.
 newest: $(NEWEST)/.ready $(READY) ## run the client's tests and the tutorial's programs on Python 3.15, without rocksdict
-	@$(NEWEST)/bin/pytest --suite=basic client/tests -k 'not file:' $(TESTS)
+	@$(NEWEST)/bin/pytest --suite=basic client/tests -k 'not (say_to_pass_the_url and file:)' $(TESTS)
 	@KVORUM_TEST_NODE_PYTHON="$(CURDIR)/$(BIN)/python" $(NEWEST)/bin/pytest service/tests/process/test_tutorial_programs.py
 
 # thriftpy2 has no wheel for it. Without optimization, it compiles in a fraction of the time.
