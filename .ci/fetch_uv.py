@@ -15,7 +15,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 PYPI = "https://files.pythonhosted.org/packages/"
-# Folders, names and SHA-256 hashes from https://pypi.org/project/uv/#files. Those for Linux need no libc.
+# Folders, names and SHA-256 hashes of the wheels of uv on PyPI. Those for Linux need no libc.
 WHEELS = {
     "Linux x86_64": (
         "36/45/e2a1b59254b97b90ac0e83dd04e3efaf0d9f0749bf8ea1f81ed78eec3cd4/",
@@ -28,11 +28,13 @@ WHEELS = {
         "d96f7c0386aa907fbbfe95ab1a5ae3842e822c34b3ce0a5b7f0de0ef5ff178b3",
     ),
     "Darwin x86_64": (
-        "6a/0d/98fb4da2ceb7c3d6dbf37c366fe60a25bfbabf38f3ffb97f8ea3555ac23d/uv-0.14.1-py3-none-macosx_10_12_x86_64.whl",
+        "6a/0d/98fb4da2ceb7c3d6dbf37c366fe60a25bfbabf38f3ffb97f8ea3555ac23d/",
+        "uv-0.14.1-py3-none-macosx_10_12_x86_64.whl",
         "4547970fe8d4abd15e4e6b0f7df27d1e1d2fd10279501b04c965d84578d15d53",
     ),
     "Darwin arm64": (
-        "50/72/f66fb4a716e362b96c8b25d49a7eb8277a8d58ade4ec0d5bd647daafefcd/uv-0.14.1-py3-none-macosx_11_0_arm64.whl",
+        "50/72/f66fb4a716e362b96c8b25d49a7eb8277a8d58ade4ec0d5bd647daafefcd/",
+        "uv-0.14.1-py3-none-macosx_11_0_arm64.whl",
         "af572daf13d1b8c83e5cb89e44ce5fd59e38df33a7a65945f9714e7b762f2912",
     ),
 }
