@@ -9,7 +9,7 @@ import { keyView } from "./key.js";
 import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
-import { ask, repeat, resource, setToken, state } from "./state.js";
+import { ask, dropRefusals, repeat, resource, setToken, state } from "./state.js";
 import { schedulesView } from "./schedules.js";
 import { spaceView } from "./space.js";
 import { tableView } from "./table.js";
@@ -56,6 +56,7 @@ function open(reason) {
   shown = Object.assign(view, { section, title }); // not a copy: `main` may be a getter
   state.dialog = null;
   loginError = "";
+  dropRefusals();
   state.draw();
 }
 
@@ -65,7 +66,7 @@ function begin(token) {
   login.abort();
   login = new AbortController();
   state.editors.clear();
-  Object.assign(state, { allowsEdits: false, notice: "", cluster: resource(() => ask("cluster")) });
+  Object.assign(state, { allowsEdits: false, notice: "", warnings: [], cluster: resource(() => ask("cluster")) });
   state.session = token ? resource(() => checkSession(login.signal)) : null;
   if (token) repeat(login.signal, 2, state.session.load);
 }
@@ -151,6 +152,11 @@ const navigation = () =>
     h("ul", VIEWS.filter(([name, , section]) => name === section).map(([name, title]) =>
       h("li", h("a", { href: link(name), "aria-current": shown.section === name ? "page" : null }, icon(name), title)))));
 
+function warning(error) {
+  const dismiss = () => ((state.warnings = state.warnings.filter((each) => each !== error)), state.draw());
+  return banner("critical", error.text, " ", button("Dismiss", dismiss));
+}
+
 state.draw = () => {
   if (!shown) return;
   const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
@@ -162,7 +168,9 @@ state.draw = () => {
     navigation(),
     header(),
     h("main", h("div.stack", { key: refusal ? "login" : shown }, otherConsoles(), refusal ? loginForm(refusal.text) : shown.draw())),
-    h("div.notice", { role: "status" }, state.notice && h("span", state.notice)),
+    h("div.notice",
+      h("div", { role: "alert" }, state.warnings.map(warning)),
+      h("div", { role: "status" }, state.notice && h("span", state.notice))),
     state.dialog?.(),
   ]);
   if (focused && !focused.isConnected) focusTitle();

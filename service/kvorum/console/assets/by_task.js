@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { button, count, counted, empty, link, table, taskName } from "./parts.js";
-import { ask, notify, state } from "./state.js";
+import { ask, state, warn } from "./state.js";
 import { exact, section } from "./tasks.js";
 
 const ROWS = 50;
@@ -27,7 +27,7 @@ export function byTaskView(fields, signal) {
         }
       }
     } catch (error) {
-      notify(error.text);
+      warn(error);
     }
     mine.isBusy = false;
     state.draw();

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import {
   action, badge, card, confirm, count, counted, duration, editsHint, empty, heading, link, loaded, names, pager, preview, table,
 } from "./parts.js";
-import { ask, insist, notify, poll, repeat, resource, write } from "./state.js";
+import { ask, insist, notify, poll, repeat, resource, warn, write } from "./state.js";
 
 const WAITERS_SHOWN = 8;
 
@@ -110,10 +110,10 @@ export function deadLettersView(fields, signal) {
   async function take(name, job, done) {
     const { found } = await write(name, { queue: fields.queue, id: job.id });
     await letters.load();
-    return found ? done : "Somebody else has retried or discarded this dead letter.";
+    return found ? done : "This dead letter was already retried or discarded.";
   }
   const subject = (job) => (job.task ? h("bdi.preview", job.task.task || "unknown task") : preview(job));
-  const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, (error) => notify(error.text));
+  const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, warn);
   const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "The jobs on this page will run again."), async () => {
     for (const job of jobs) await write("retry", { queue: fields.queue, id: job.id });
     await letters.load();

@@ -3,7 +3,7 @@
 
 import { h } from "./dom.js";
 import { MAYBE_OWN, banner, button, card, consent, submitOnCtrlEnter } from "./parts.js";
-import { fits, notify, state, write } from "./state.js";
+import { fits, notify, state, warn, write } from "./state.js";
 import { fate, keeps, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, bare, draftOf, obstacle, toStore, tooLarge, valueBox } from "./value.js";
 
@@ -15,7 +15,7 @@ export function openEditor(page, value, form) {
   const draft = draftOf(value, form);
   const editor = { form, tag: value.tag, draft, text: draft, wasToEnd: page.wasToEnd, error: null, conflict: null, isSaving: false };
   const why = obstacle(value, form) || (!canSend(page, editor) && tooLarge(form));
-  if (why) return notify(why);
+  if (why) return warn({ text: why });
   state.editors.set(page.id, editor);
   state.draw();
 }
@@ -38,6 +38,7 @@ async function save(page, editor, fields) {
   } catch (error) {
     editor[error.code === "conflict" ? "conflict" : "error"] = error;
     editor.isUnsure ||= error.code === "unknown";
+    if (page.signal.aborted || !state.editing) warn(error); // the editor is out of sight
   }
   editor.isSaving = false;
   state.draw();

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { editorCard, openEditor } from "./editor.js";
 import { EVENT_TONES, breadcrumbs, tableNote } from "./keys.js";
 import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, link, loaded, names, preview, table } from "./parts.js";
-import { ask, follow, notify, resource, state, write } from "./state.js";
+import { ask, follow, notify, resource, state, warn, write } from "./state.js";
 import { fate, keeps, timeLeft, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, valueBox } from "./value.js";
 
@@ -12,7 +12,7 @@ const VALUES_SHOWN = 20;
 
 export function keyView({ key, family }, signal) {
   const which = { key, family };
-  const page = { which, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, wasToEnd: false };
+  const page = { which, signal, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, wasToEnd: false };
   // The value and its history are of one version, and are shown together. Only the first value does not wait for that.
   page.key = resource(async () => {
     const known = page.key.data;
@@ -53,7 +53,7 @@ function valueCard(page, { value, ttl_s: ttl, lease }) {
   const form = value.forms[page.chosen] == null ? value.form : page.chosen;
   const choose = (name) => () => ((page.chosen = name), state.draw());
   const edit = () => openEditor(page, value, form);
-  const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => notify(error.message));
+  const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => warn({ text: error.message }));
   const fact = (name, text) => h("div", h("dt.muted", name), h("dd", text));
   const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).filter(([name]) => name in value.forms).map(([name, title]) =>
     button(title, choose(name), { "aria-pressed": name === form, disabled: value.forms[name] === null })));
@@ -119,7 +119,7 @@ async function look(page, { version, last }) {
   const end = data.value
     ? h("p.muted", keeps(page.key))
     : [h("p.muted", "The history has no time to live and no lease."), ttlFields(!page.wasToEnd && fate(data) !== "expired")];
-  const value = await ask("earlier", { ...page.which, version, last }).catch((error) => notify(error.text));
+  const value = await ask("earlier", { ...page.which, version, last }).catch(warn);
   if (!value) return;
   const content = [
     h("p", names(data.path), ` held ${bytes(value.size)} at version ${version}:`),

@@ -5,7 +5,7 @@ import {
   action, badge, banner, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager,
   preview, submitOnCtrlEnter, table, visit,
 } from "./parts.js";
-import { ask, follow, loadUntil, notify, resource, state, write } from "./state.js";
+import { ask, follow, loadUntil, notify, resource, state, warn, write } from "./state.js";
 import { TTL_INPUT } from "./ttl.js";
 import { FORMS, toStore } from "./value.js";
 
@@ -51,7 +51,7 @@ export function keysView(fields, signal) {
         state.draw();
       }
     } catch (error) {
-      notify(error.text);
+      warn(error);
     }
     isMeasuring = false;
     state.draw();
@@ -182,7 +182,7 @@ function create({ folder, family }, { home, path, cbor }) {
 
 async function clear({ folder, family }, { path, table }) {
   notify("Counting the keys…");
-  const found = await ask("count", { folder, family }).catch((error) => notify(error.text));
+  const found = await ask("count", { folder, family }).catch(warn);
   if (!found) return;
   notify("");
   const many = found.more ? `more than ${count(found.count)} keys` : counted(found.count, "key");

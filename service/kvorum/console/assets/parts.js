@@ -1,7 +1,7 @@
 // Formats, and the pieces that several views are made of.
 
 import { h } from "./dom.js";
-import { notify, state } from "./state.js";
+import { notify, state, warn } from "./state.js";
 
 export const count = (number) => (number == null ? "–" : number.toLocaleString("en"));
 export const rounded = (number) => number.toLocaleString("en", { maximumFractionDigits: number < 1 ? 2 : number < 100 ? 1 : 0 });
@@ -120,7 +120,7 @@ export const pager = (view, fields, next, text = "Next page") =>
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
 
 /** A choice that a form needs before its button acts. Clicks at one place cannot both make it and press that button. */
-export const consent = (text) => h("label.check", h("input", { type: "checkbox", required: true }), text);
+export const consent = (text, name) => h("label.check", h("input", { type: "checkbox", name, required: true }), text);
 
 export const submitOnCtrlEnter = (event) =>
   void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form?.requestSubmit());
@@ -134,7 +134,8 @@ addEventListener("keydown", () => (pressed = null), true);
 const lastPressed = () => pressed && document.elementFromPoint(pressed.clientX, pressed.clientY);
 
 /**
- * Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown.
+ * Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown,
+ * with the fields in its `more`, if it has any.
  * The promise lasts until the dialog is closed and its request has ended, so a button that returns it rests that long.
  * A dialog whose verb comes up under the pointer also needs a consent, or the click that opened it could be repeated on that verb.
  */
@@ -147,9 +148,9 @@ export function confirm(title, verb, content, act) {
       close();
       notify(notice);
     } catch (error) {
-      dialog.error = error.text + (dialog.isUnsure && error.code !== "unknown" ? MAYBE_OWN : "");
+      dialog.error = { ...error, text: error.text + (dialog.isUnsure && error.code !== "unknown" ? MAYBE_OWN : "") };
       dialog.isUnsure ||= error.code === "unknown";
-      dialog.node.open ? state.draw() : notify(dialog.error);
+      dialog.node.isConnected ? state.draw() : warn(dialog.error);
     }
   }
   function submit(event) {
@@ -172,7 +173,8 @@ export function confirm(title, verb, content, act) {
         h("form.stack", { onsubmit: submit },
           h("h2", { id: "question" }, title),
           h("div.stack", content),
-          h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error)),
+          h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
+          dialog.error?.more,
           dialog.needsConsent && consent("Yes, I am sure"),
           h("div.tools.end", button(verb ? "Go back" : "Close", close),
             verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));

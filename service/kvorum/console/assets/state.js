@@ -14,6 +14,7 @@ export const state = {
   cluster: null,
   dialog: null,
   notice: "",
+  warnings: [],
   draw() {},
 };
 
@@ -134,8 +135,19 @@ export function follow(signal, found, which, changed) {
 
 let noticeTimer;
 
+/** Drop all warnings but those of a change that may have been made: only the user dismisses these. */
+export const dropRefusals = () => (state.warnings = state.warnings.filter(({ code }) => code === "unknown"));
+
+/** Say what has failed, until the user dismisses it or goes on. */
+export function warn(error) {
+  dropRefusals();
+  state.warnings = [...state.warnings.filter(({ text }) => text !== error.text), error].filter(({ text }) => text);
+  notify("");
+}
+
 /** Say for a few seconds what was done. */
 export function notify(text) {
+  if (text) dropRefusals();
   state.notice = text;
   clearTimeout(noticeTimer);
   noticeTimer = setTimeout(() => text && notify(""), 5000);

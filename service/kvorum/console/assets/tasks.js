@@ -5,7 +5,7 @@ import {
   action, badge, banner, button, bytes, card, confirm, count, counted, duration, editsHint, empty, heading, link, loaded, names, pager,
   preview, rounded, table, taskName,
 } from "./parts.js";
-import { ask, insist, notify, poll, state, write } from "./state.js";
+import { ask, insist, notify, poll, state, warn, write } from "./state.js";
 import { valueBox } from "./value.js";
 
 export const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
@@ -31,7 +31,7 @@ export function when(time, now) {
 
 /** Make a change, show its effect, and say so. */
 export const change = (found, name, fields, say) => write(name, fields).finally(found.load).then(say);
-export const atOnce = (promise) => promise.then(notify, (error) => notify(error.text));
+export const atOnce = (promise) => promise.then(notify, warn);
 
 /** The buttons for jobs in one state. */
 function jobActions(found, app, jobState, ids, more) {
@@ -187,7 +187,7 @@ export function jobsView(fields, signal) {
       }
     } catch (error) {
       isSearching = false;
-      notify(error.text);
+      warn(error);
     }
   }
   function draw({ rows, next, stats, path, now }) {

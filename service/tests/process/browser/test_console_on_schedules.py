@@ -92,7 +92,7 @@ def test_no_button_acts_twice(ops, root):
 
 @pytest.mark.extended
 def test_a_change_whose_answer_is_lost_may_have_been_made(ops, root):
-    """Here a proxy gives up. The page must not read like a refusal, or its user would enqueue a second job."""
+    """Here a proxy gives up. The warning outlasts a success and a view, or its user would enqueue a second job."""
     app = kvorum.Tasks(root / "lost")
     app.set_schedule("daily", app.task(name="report")(lambda: None), every=100 * 86_400)
     ops.page.goto(f"{ops.address}#/schedules?app=t{app.store.space.prefix.hex()}")
@@ -101,5 +101,14 @@ def test_a_change_whose_answer_is_lost_may_have_been_made(ops, root):
 
     ops.button("Run now").click()
 
-    ops.shows("did not say whether this was done")
+    doubt = ops.page.get_by_role("alert").filter(has_text="did not say whether this was done")
+    expect(doubt).to_be_visible()
     assert app.queue().stats().waiting == 1
+
+    ops.button("Pause").click()
+    expect(ops.page.get_by_role("status")).to_contain_text("paused")
+    ops.follow("Runbooks")
+    ops.shows("First steps")
+    ops.inspect("doubt")
+    doubt.get_by_role("button", name="Dismiss").click()
+    expect(doubt).to_have_count(0)
