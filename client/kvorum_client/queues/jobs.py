@@ -107,7 +107,7 @@ class Jobs:
     async def check_format(self, tr: Transaction) -> None:
         """Refuse a queue of a later release; it is read once."""
         if not self._format_known:
-            found = _number(await tr.stored(self.space.pack("format")))
+            found = number(await tr.stored(self.space.pack("format")))
             if found > FORMAT:
                 msg = f"the queue is stored in format {found}, and this release knows {FORMAT}: upgrade kvorum here"
                 raise KvorumError(msg)
@@ -348,7 +348,7 @@ class Jobs:
         """Count without walking through the jobs that wait."""
         await self.check_format(tr)
         states = ("waiting", "delayed", "dead", "done")
-        waiting, delayed, dead, done = [_number(await tr.get(self.space.pack(("count", each)))) for each in states]
+        waiting, delayed, dead, done = [number(await tr.get(self.space.pack(("count", each)))) for each in states]
         if dead:
             dead -= await self._excess(tr) or 0
         workers = await self._workers(tr)
@@ -367,7 +367,7 @@ class Jobs:
         """By how much the count of dead letters is too high; None if it is known to be right."""
         if await tr.get(self.space.pack(("count", "excess"))) is not None:
             return None
-        counted = _number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
+        counted = number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
         return counted - await tr.snapshot.count(*self.space.range("dead"))
 
     async def _recount(self, tr: Transaction) -> None:
@@ -426,7 +426,8 @@ def _encode(value: object) -> bytes:
     return json.dumps(value, separators=(",", ":")).encode()
 
 
-def _number(stored: bytes | None) -> int:
+def number(stored: bytes | None) -> int:
+    """The value of a counter."""
     return int.from_bytes(stored or b"", "little", signed=True)
 
 

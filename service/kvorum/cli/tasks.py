@@ -20,9 +20,7 @@ from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, prin
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client.tasks import JobInfo, Tasks
-from kvorum_client.tasks._stored import joins, tally, totals
-from kvorum_client.tasks._stored.records import STATES
-from kvorum_client.tasks._stored.store import COUNTED
+from kvorum_client.tasks.inspection import COUNTED, NO_TOTALS, SCANNED, STATES, Inspection, is_of_task
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -44,20 +42,21 @@ async def _opened(keys: ProgramKeys, queue: str | None = None) -> AsyncIterator[
     keys.target.must_exist()
     async with keys.database() as db:
         app = Tasks(db)
-        if queue is not None and queue not in (names := await _run(app, app.store.queues)):
+        if queue is not None and queue not in (names := await _run(app, Inspection.queues)):
             hint = f"they have {cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
             fail(f"the tasks at this URL have no queue {queue!r}; {hint}", ExitCode.NO_KEY)
         yield app
 
 
 async def _run(app: Tasks, step: Callable[..., Awaitable[Any]], **arguments: Any) -> Any:
-    return await app.connection.db.client.run(partial(step, **arguments))
+    db = app.connection.db
+    return await db.client.run(partial(step, Inspection(db.space, db.codec), **arguments))
 
 
 async def _listed(app: Tasks, queue: str, state: str, size: int = PAGE) -> AsyncIterator[JobInfo]:
     after = None
     while True:
-        page, after = await _run(app, app.store.page, queue=queue, state=state, after=after, limit=size)
+        page, after = await _run(app, Inspection.page, queue=queue, state=state, after=after, limit=size)
         for info in page:
             yield info
         if after is None:
@@ -151,10 +150,10 @@ async def list_queues(keys: ProgramKeys) -> None:
     JSON output also lists the workers and the schedules.
     """
     async with _opened(keys) as app:
-        workers, schedules = await _run(app, app.store.workers), await _run(app, app.store.schedules)
-        served = Counter(queue for each in workers if each.alive for queue in each.queues)
+        workers, schedules = await _run(app, Inspection.workers), await _run(app, Inspection.schedules)
+        served = await _run(app, Inspection.served)
         rows = []
-        for name in await _run(app, app.store.queues):
+        for name in await _run(app, Inspection.queues):
             stats = (await app.queue(name).astats())._asdict()
             age = None if (due := stats.pop("oldest_due_at")) is None else round(max(time.time() - due, 0), 1)
             rows.append({"name": name, **stats, "workers": served[name], "oldest_s": age})
@@ -168,16 +167,14 @@ async def list_queues(keys: ProgramKeys) -> None:
 
 
 async def _by_task(app: Tasks, queue: str, scan: int) -> list[dict[str, Any]]:
-    found = await _run(app, partial(totals.read, app.store), queue=queue)
+    found = await _run(app, Inspection.totals, queue=queue)
     counts, partly = {state: Counter[str]() for state in COUNTED}, []
     for state in COUNTED:
         after: bytes | None = b""
         read = 0
         while after is not None and not 0 < scan <= read:
-            limit = min(totals.SCANNED, scan - read) if scan else totals.SCANNED
-            more, after = await _run(
-                app, partial(totals.count, app.store), queue=queue, state=state, after=after, limit=limit
-            )
+            limit = min(SCANNED, scan - read) if scan else SCANNED
+            more, after = await _run(app, Inspection.count, queue=queue, state=state, after=after, limit=limit)
             counts[state] += more
             read += limit
         if after is not None:
@@ -186,7 +183,7 @@ async def _by_task(app: Tasks, queue: str, scan: int) -> list[dict[str, Any]]:
     return [
         {"task": task, "queue": queue}
         | {state: counts[state][task] for state in COUNTED}
-        | (found.get(task) or totals.figures(Counter()))
+        | found.get(task, NO_TOTALS)
         | {"partly_counted": partly}
         for task in sorted(set(found).union(*counts.values()))
     ]
@@ -202,7 +199,7 @@ async def stats(
     from rich.cells import cell_len, set_cell_size
 
     async with _opened(keys, name) as app:
-        names = await _run(app, app.store.queues) if name is None else [name]
+        names = await _run(app, Inspection.queues) if name is None else [name]
         rows = [row for queue in names for row in await _by_task(app, queue, scan)]
     if keys.target.json:
         print_json(rows)
@@ -238,11 +235,11 @@ async def list_jobs(
     found: list[dict[str, Any]] = []
     async with _opened(keys, name) as app:
         read = 0
-        async for info in _listed(app, name, _checked(state), PAGE if task is None else totals.SCANNED):
+        async for info in _listed(app, name, _checked(state), PAGE if task is None else SCANNED):
             if task is not None and 0 < scan < (read := read + 1):
                 note(f"only the first {scan:,} {state} jobs were searched: --scan 0 searches all")
                 break
-            if task is not None and tally.name_of(info.task) != tally.name_of(task):
+            if task is not None and not is_of_task(info, task):
                 continue
             if 0 < limit == len(found):
                 note(f"there are more jobs than these {limit:,}: --limit 0 shows all")
@@ -265,8 +262,8 @@ async def show(keys: ProgramKeys, job_id: Annotated[str, typer.Argument(metavar=
     The exit code is 3 if the job does not exist.
     """
     async with _opened(keys) as app:
-        info = await _run(app, app.store.info, job_id=job_id)
-        awaited = info and await _run(app, partial(joins.waits_for, app.store), info=info)
+        info = await _run(app, Inspection.info, job_id=job_id)
+        awaited = info and await _run(app, Inspection.waits_for, info=info)
     if info is None:
         fail(f"there is no job {job_id!r} at this URL; it may have expired", ExitCode.NO_KEY)
     print_json(_shown(keys, info) | {"waits_for": awaited})
@@ -305,7 +302,7 @@ async def _requeue(app: Tasks, ids: list[str]) -> tuple[int, dict[str, str]]:
     """How many jobs were retried, and why the others were not. A follower may stand before its predecessor."""
     count = 0
     while True:
-        reasons = [await _run(app, app.store.requeue, job_id=each) for each in ids]
+        reasons = [await _run(app, Inspection.requeue, job_id=each) for each in ids]
         refused = {each: why for each, why in zip(ids, reasons, strict=True) if why}
         if None not in reasons:
             return count, refused

@@ -19,7 +19,7 @@ from kvorum_client.database.values.codecs import CODECS
 from kvorum_client.queues.aio import AsyncQueue
 from kvorum_client.queues.jobs import QUEUES
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored.store import TASKS
+from kvorum_client.tasks.inspection import HOME as TASKS
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -136,7 +136,7 @@ async def find_queues(question: Question) -> dict[str, Any]:
             named = await below(tree.Folder(space.pack(stem)), QUEUES_MAX - len(found))
             more = {"path": where, "celery": stem == COUNTERS}
             found += [{"queue": step.place.id, "name": step.shown()["name"], **more} for step in named]
-        tasks = tree.Folder(space.pack(TASKS))
+        tasks = tree.Folder(space.pack(TASKS.name))
         homes = {tasks, *(tree.Folder(space.pack(stem[0])) for stem in _QUEUE_KINDS)}
         if (span := tree.within(spans, *tasks.span)) and (await question.inspector.keys(*span[0], version, 1))[0]:
             apps.append({"app": tasks.id, "path": where})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import time
-from collections import Counter
 from functools import partial, wraps
 from typing import TYPE_CHECKING, Any, Final
 
@@ -12,11 +11,7 @@ from kvorum.console import tree, values
 from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client._jobs.tracebacks import headline
-from kvorum_client.database.values.codecs import CODECS
-from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored import damage, joins, schema, tally, totals
-from kvorum_client.tasks._stored.records import STATES
-from kvorum_client.tasks._stored.store import COUNTED, TASKS, Store, number
+from kvorum_client.tasks.inspection import COUNTED, SCANNED, STATES, Inspection, is_held, is_of_task
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -26,7 +21,7 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.tasks import JobInfo
 
-    Step = Callable[[Question, Store, Transaction], Awaitable[dict[str, Any]]]
+    Step = Callable[[Question, Inspection, Transaction], Awaitable[dict[str, Any]]]
 
 QUEUES_MAX: Final = 20
 JOBS_MAX: Final = 50
@@ -45,9 +40,8 @@ def _in_transaction(step: Step) -> Callable[[Question], Awaitable[dict[str, Any]
     async def answer(question: Question) -> dict[str, Any]:
         folder = question.folder(question.text("app"))
         elements = () if folder.is_raw else unpack(folder.prefix)
-        if elements[-1:] != (TASKS,):
+        if (store := Inspection.at(elements)) is None:
             invalid("There are no such tasks.")
-        store = Store(Subspace(elements[:-1]), CODECS["bytes"])
         with readable():
             found = await question.client.run(partial(step, question, store), attempts=5)
         path, home = (
@@ -64,8 +58,8 @@ def _page(question: Question, rows: list[Any], size: int) -> tuple[list[Any], in
     return rows[start : start + size], start + size if len(rows) > start + size else None
 
 
-async def _stats(store: Store, tr: Transaction, names: list[str]) -> list[dict[str, Any]]:
-    served = Counter(queue for each in await store.workers(tr) if each.alive for queue in set(each.queues))
+async def _stats(store: Inspection, tr: Transaction, names: list[str]) -> list[dict[str, Any]]:
+    served = await store.served(tr)
     return [{"name": name, "workers": served[name], **(await store.stats(tr, name))._asdict()} for name in names]
 
 
@@ -82,11 +76,7 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
         result = result[1:-1]
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
-    fields |= {
-        "run_s": info.run_s,
-        "after": len(info.after),
-        "held": info.state == "delayed" and "held" in info._record,  # noqa: SLF001 - of kvorum
-    }
+    fields |= {"run_s": info.run_s, "after": len(info.after), "held": is_held(info)}
     fields["progress"] = None if info.progress is None else json.dumps(info.progress, ensure_ascii=False)
     parts = {"arguments": _legible(question, info.stored_arguments), "result": result}
     for name, legible in parts.items():
@@ -101,36 +91,36 @@ def _listed(question: Question, info: JobInfo) -> dict[str, Any]:
 
 
 @_in_transaction
-async def queues(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def queues(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """A page of the queues, with their counts."""
     names, following = _page(question, await store.queues(tr), QUEUES_MAX)
     return {"rows": await _stats(store, tr, names), "next": following}
 
 
 @_in_transaction
-async def by_task(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def by_task(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """The totals of the tasks of a queue, by default the first; and their counts among the first jobs of its lists."""
     names = await store.queues(tr)
     if (queue := question.text("queue") or next(iter(names), None)) is None:
         return {"queue": None}
-    found = await totals.read(store, tr, queue)
-    done = number(await tr.get(schema.COUNT.key(store.space, queue, "done")))
+    found = await store.totals(tr, queue)
+    done = await store.ever(tr, queue, "done")
     return {
         "untallied": done - sum(figures["done"] for figures in found.values()),
         "queue": queue,
-        "queues": sorted({*names[: totals.SCANNED], queue}),
+        "queues": sorted({*names[:SCANNED], queue}),
         "rows": [{"task": task} | figures for task, figures in found.items()],
         "lists": {state: await _count(store, tr, queue, state, b"") for state in COUNTED},
     }
 
 
-async def _count(store: Store, tr: Transaction, queue: str, state: str, after: bytes) -> dict[str, Any]:
-    counts, rest = await totals.count(store, tr, queue, state, after)
+async def _count(store: Inspection, tr: Transaction, queue: str, state: str, after: bytes) -> dict[str, Any]:
+    counts, rest = await store.count(tr, queue, state, after)
     return {"counts": [*counts.items()], "next": rest and rest.hex()}
 
 
 @_in_transaction
-async def count(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def count(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """How many of the next jobs of a list each task has."""
     if (state := question.text("state")) not in COUNTED:
         invalid("There is no such state.")
@@ -138,18 +128,18 @@ async def count(question: Question, store: Store, tr: Transaction) -> dict[str, 
 
 
 @_in_transaction
-async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def jobs(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """A page of a queue's jobs in one state, perhaps only those of a task, or those that hold a text."""
     queue, state, text = question.text("queue"), question.text("state"), question.text("text").casefold()
     if state not in STATES:
         invalid("There is no such state.")
     rows: list[dict[str, Any]] = []
     after = question.hex("from").hex() or None
-    task = tally.name_of(question.text("task"))
+    task = question.text("task")
     for _ in range(SEARCHED_PAGES if text or task else 1):
         found, after = await store.page(tr, queue, state, after=after, limit=JOBS_MAX)
         for each in found:
-            if task and tally.name_of(each.task) != task:
+            if task and not is_of_task(each, task):
                 continue
             arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
             if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
@@ -160,7 +150,7 @@ async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, A
 
 
 @_in_transaction
-async def job(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def job(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """One job, with its arguments and its result."""
     if (info := await store.info(tr, question.text("id"))) is None:
         return {"job": None}
@@ -169,38 +159,23 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
     more: dict[str, Any] = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
     more |= {"starts": info.starts, "interruptions": info.interruptions}
     more["meta"] = json.dumps(info.meta, ensure_ascii=False, indent=2) if info.meta else None
-    awaited = await joins.waits_for(store, tr, info)
+    awaited = await store.waits_for(tr, info)
     more |= {"waits_for": awaited[:JOBS_MAX], "awaited": len(awaited)}
     return {"job": _job(question, info, values.shown) | more, "worker": str(names[0]) if names else None}
 
 
 @_in_transaction
-async def workers(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def workers(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """A page of the workers, each with the number of jobs that it holds."""
     found, following = _page(question, await store.workers(tr), JOBS_MAX)
-    rows = []
-    stored = await tr.get_many(schema.WORKER.key(store.space, each.id) for each in found)
-    for each, about in zip(found, stored, strict=True):
-        spans = [schema.RUNNING.range(store.space, queue, each.id) for queue in each.queues[:QUEUES_MAX]]
-        running = sum([await tr.count(*span) for span in spans])
-        rows.append(
-            each._asdict() | {"running": running, "async_slots": (damage.parsed(about, dict) or {}).get("async_slots")}
-        )
-    return {"rows": rows, "next": following}
-
-
-async def _discard(store: Store, tr: Transaction, job_id: str) -> bool:
-    record = await store.movable(tr, job_id)
-    if record is None or record["state"] != "dead":
-        return False
-    store.move(tr, [(record, None)])
-    return True
+    loads = await store.loads(tr, found, QUEUES_MAX)
+    return {"rows": [each._asdict() | load for each, load in zip(found, loads, strict=True)], "next": following}
 
 
 def _for_each(change: Callable[..., Awaitable[bool]]) -> Step:
     """A transaction for each job: one for all would lose against the workers that keep moving some of them."""
 
-    async def step(question: Question, store: Store, _tr: Transaction) -> dict[str, Any]:
+    async def step(question: Question, store: Inspection, _tr: Transaction) -> dict[str, Any]:
         ids = question.text("ids").split()
         if len(ids) > 2 * JOBS_MAX:
             invalid("These are more jobs than a page has.")
@@ -209,11 +184,13 @@ def _for_each(change: Callable[..., Awaitable[bool]]) -> Step:
     return step
 
 
-retry, cancel, discard = (_in_transaction(_for_each(change)) for change in (Store.retry, Store.cancel, _discard))
+retry, cancel, discard = (
+    _in_transaction(_for_each(change)) for change in (Inspection.retry, Inspection.cancel, Inspection.discard)
+)
 
 
 @_in_transaction
-async def pause(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+async def pause(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """Pause a queue, or resume it."""
     if (name := question.text("queue")) not in await store.queues(tr):
         invalid("There is no such queue.")

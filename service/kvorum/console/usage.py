@@ -19,7 +19,7 @@ from kvorum_client.backends._base import subspaces as backends
 from kvorum_client.celery import usage as celery
 from kvorum_client.database.locks import place as locks
 from kvorum_client.queues import usage as queues
-from kvorum_client.tasks._stored import usage as tasks
+from kvorum_client.tasks import inspection as tasks
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:

@@ -17,12 +17,11 @@ from kvorum_client.celery import stored as celery_stored
 from kvorum_client.database.values.codecs import CODECS
 from kvorum_client.queues import jobs
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored import schema, stored_schedules
-from kvorum_client.tasks._stored.store import TASKS, Store, number
+from kvorum_client.tasks.inspection import HOME, Inspection
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Iterator
 
     from kvorum.queue_metrics.search import QueueSearch
     from kvorum_client import Transaction
@@ -36,7 +35,7 @@ STATES: Final = ("waiting", "delayed", "running", "dead")
 
 
 class _Reads:
-    """What `Store` needs of a transaction in order to count."""
+    """What `Inspection` needs of a transaction in order to count."""
 
     def __init__(self, search: QueueSearch) -> None:
         self._search, self._executor = search, search.executor
@@ -102,38 +101,38 @@ class Figures:
             *path, marker = unpack(home)
         except ValueError:  # no key of `kvorum.connect`
             return
-        kinds: dict[object, str] = {TASKS: "tasks", jobs.QUEUES: "queue"}
+        kinds: dict[object, str] = {HOME.name: "tasks", jobs.QUEUES: "queue"}
         labels = {"subspace": "/".join(map(_part, path)), "kind": kinds.get(marker, "celery")}
         with self._readable():
             read = {"tasks": self._tasks, "queue": self._plain_queues, "celery": self._celery}[labels["kind"]]
             async for _ in read(Subspace(tuple(path)), labels):
                 yield True
 
-    async def _names(self, stem: bytes, name_in: Callable[[bytes], Any]) -> AsyncIterator[str]:
+    async def _names(self, stem: bytes) -> AsyncIterator[str]:
         """The queues whose names follow a stem in keys."""
         begin, end = stem + b"\x02", stem + b"\x03"
         while self._room["queue"] > -OMITTED_MAX and (key := await self._search.first(begin, end)):
-            name = name_in(key)
+            name = cast("str", unpack(key, len(stem))[0])
             begin = pack((name,), stem) + b"\xff"
             yield name
 
     async def _tasks(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
-        store, tr = Store(space, CODECS["bytes"]), cast("Transaction", self._reads)
-        workers = Counter(queue for each in await store.workers(tr) if each.alive for queue in set(each.queues))
-        async for name in self._names(schema.COUNT.key(store.space), lambda key: store.parse(key).queue):
+        store, tr = Inspection(space, CODECS["bytes"]), cast("Transaction", self._reads)
+        workers = await store.served(tr)
+        async for name in self._names(store.queue_stem()):
             if self._has_room("queue"):
                 with self._readable():
                     stats = await store.stats(tr, name)
                     self._queue(labels | {"queue": name}, stats._asdict() | {"workers": workers[name]})
-                    expired = number(await tr.get(schema.COUNT.key(store.space, name, "expired")))
+                    expired = await store.ever(tr, name, "expired")
                     self.samples += [
                         ("kvorum_queue_cancelled_total", labels | {"queue": name}, float(stats.cancelled)),
                         ("kvorum_queue_expired_total", labels | {"queue": name}, float(expired)),
                     ]
             yield
-        async for name in self._names(schema.DUE.key(store.space), lambda key: store.parse(key).queue):
+        async for name in self._names(store.queue_stem(scheduled=True)):
             # One series for all, since there may be thousands.
-            self._schedule(labels | {"queue": name}, "*", next=await stored_schedules.earliest(store, tr, name))
+            self._schedule(labels | {"queue": name}, "*", next=await store.next_run(tr, name))
             yield
         for each in await store.schedules(tr):
             self._schedule(labels | {"queue": str(each.queue)}, each.name, last=each.last_at, next=each.next_at)
@@ -143,7 +142,7 @@ class Figures:
         store = celery_stored.Store(space / inspection.COUNTERS[0], cast("Transaction", self._reads))
         await store.check_format()
         workers, stem = await store.workers(), space.pack(inspection.COUNTERS)
-        async for name in self._names(stem, lambda key: unpack(key, len(stem))[0]):
+        async for name in self._names(stem):
             if self._has_room("queue"):
                 with self._readable():
                     found = await store.survey(name)
@@ -154,7 +153,7 @@ class Figures:
 
     async def _plain_queues(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
         stem = space.pack(jobs.QUEUES)
-        async for name in self._names(stem, lambda key: unpack(key, len(stem))[0]):
+        async for name in self._names(stem):
             if self._has_room("queue"):
                 with self._readable():
                     await self._plain_queue(space / jobs.QUEUES / name, labels | {"queue": name})
@@ -169,7 +168,7 @@ class Figures:
 
         await jobs.Jobs(space, CODECS["bytes"], 1, 0).check_format(cast("Transaction", reads))
         counted = ("waiting", "delayed", "dead", "done")
-        stats: dict[str, Any] = {each: number(await reads.get(space.pack(("count", each)))) for each in counted}
+        stats: dict[str, Any] = {each: jobs.number(await reads.get(space.pack(("count", each)))) for each in counted}
         if stats["dead"] and await reads.get(space.pack(("count", "excess"))) is None:
             stats["dead"] = count if (count := len(await keys("dead"))) < ROWS_MAX else stats["dead"]
         start = len(space.prefix)

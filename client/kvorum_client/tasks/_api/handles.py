@@ -12,7 +12,7 @@ from kvorum_client._jobs import job_clock
 from kvorum_client.database import KvorumError, outside_transaction
 from kvorum_client.database.transactions.running import must_be_outside
 from kvorum_client.tasks._api import waiters
-from kvorum_client.tasks._stored import purging, totals
+from kvorum_client.tasks._stored import purging
 from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
 from kvorum_client.tasks._stored.store import Store, inline
 from kvorum_client.toolkit import monotonic, on_loop, timeout_of
@@ -229,7 +229,7 @@ class TaskQueue:
     async def _delete(self) -> None:
         await _step(self._app, Store.must_be_empty, self.name)
         await self._purge(("done", "cancelled"))
-        while await _step(self._app, totals.forget, self.name):
+        while await _step(self._app, purging.forget_totals, self.name):
             pass
         await _step(self._app, Store.forget, self.name)
 

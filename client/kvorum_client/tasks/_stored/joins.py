@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from kvorum_client import Transaction
     from kvorum_client.database import Subspace
-    from kvorum_client.tasks._stored.records import JobInfo
 
 AFTER_MAX: Final = 1000
 NEVER: Final = 32_503_680_000.0
@@ -139,18 +138,9 @@ def _loaded(job_id: str, stored: bytes | None) -> Record | None:
     return None if stored is None else damage.load(stored, id=job_id)
 
 
-async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
+async def awaited_by(store: Store, tr: Transaction, job_id: str) -> list[str]:
+    """The ids of the predecessors that a follower still waits for."""
     return [store.parse(key).id for key, _ in await tr.snapshot.get_range(*schema.AWAITED.range(store.space, job_id))]
-
-
-async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[str, str | None]]:
-    """The id, task and state of each predecessor that is not done; the last two are None for one that is gone."""
-    found = await read(store, tr, await _awaited(store, tr, info.id)) if info.after else {}
-    return [
-        {"id": each, "task": job["task"] if job else None, "state": job["state"] if job else None}
-        for each, job in found.items()
-        if job is None or job["state"] != "done"
-    ]
 
 
 async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[str, Record | None]:
@@ -173,7 +163,7 @@ async def link(store: Store, tr: Transaction, follower: Record, found: dict[str,
 
 async def retry(store: Store, tr: Transaction, job_id: str) -> dict[str, Record | None] | None:
     """The predecessors that a follower would wait for again; None if one of them has failed or is gone."""
-    found = await read(store, tr, await _awaited(store, tr, job_id))
+    found = await read(store, tr, await awaited_by(store, tr, job_id))
     return (
         None
         if any(job is None or job["state"] in {"dead", "cancelled"} or is_expired(job) for job in found.values())
@@ -244,7 +234,7 @@ async def _check_witness(store: Store, tr: Transaction, follower: Record, found:
     elif witness not in found:
         job = (await read(store, tr, [witness]))[witness]
         if job is None or job["state"] in FINISHED or "followed" not in job:
-            await _settle(store, tr, follower, await read(store, tr, await _awaited(store, tr, follower["id"])))
+            await _settle(store, tr, follower, await read(store, tr, await awaited_by(store, tr, follower["id"])))
 
 
 async def _witness(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> str | None:
@@ -408,7 +398,7 @@ async def _look(store: Store, tr: Transaction, job_id: str) -> None:
     """Bring a job up to date with its predecessors, and its followers with its end."""
     job = (await read(store, tr, [job_id]))[job_id]
     if job is not None and job["state"] != "done" and ("after" in job or is_stuck(job)):
-        await _settle(store, tr, job, await read(store, tr, await _awaited(store, tr, job_id)))
+        await _settle(store, tr, job, await read(store, tr, await awaited_by(store, tr, job_id)))
     if job is None or job["state"] in FINISHED:
         await tell(store, tr, {job_id: job})
 

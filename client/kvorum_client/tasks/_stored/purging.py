@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.database import KeptLease, QuotaExceededError
-from kvorum_client.tasks._stored import joins
+from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.store import PAGE, must_be_state
 
 if TYPE_CHECKING:
@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 PAUSE_TTL_S: Final = 10.0
 """How long a queue stays paused if the process that purges it dies."""
+FORGOTTEN: Final = 5000
+"""Totals that one transaction deletes."""
 
 
 async def purge(client: KvorumClient, store: Store, queue: str, states: Sequence[str]) -> int:
@@ -74,3 +76,14 @@ async def _paused(client: KvorumClient, key: bytes) -> AsyncIterator[None]:
     finally:
         if lease is not None:
             await asyncio.wait([lease.give_up()], timeout=PAUSE_TTL_S)
+
+
+async def forget_totals(store: Store, tr: Transaction, queue: str) -> bool:
+    """Delete totals of an empty queue, those of one task together; True if there are more."""
+    await store.must_be_empty(tr, queue)
+    keys = await tr.get_keys(*schema.TOTAL.range(store.space, queue), limit=FORGOTTEN)
+    spared = store.parse(keys[-1]).task if len(keys) == FORGOTTEN else None
+    for key in keys:
+        if store.parse(key).task != spared:
+            tr.delete(key)
+    return spared is not None

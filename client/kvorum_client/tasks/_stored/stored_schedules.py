@@ -188,12 +188,6 @@ async def page(store: Store, tr: Transaction, prefix: str, after: str | None, li
     return [found[name] for name in sorted(found)[:limit]]
 
 
-async def earliest(store: Store, tr: Transaction, queue: str) -> float | None:
-    """The earliest ``next_at`` among the stored schedules of a queue."""
-    heads = [await tr.get_keys(*kind.range(store.space, queue), limit=1) for kind in (schema.DUE, schema.SKIPPING)]
-    return min((store.parse(key).time for keys in heads for key in keys), default=None)
-
-
 class _Due(NamedTuple):
     """A schedule that is about to fire."""
 

@@ -1,4 +1,4 @@
-"""Adds the ends of attempts to the totals of their tasks, which `totals` reads."""
+"""Adds the ends of attempts to the totals of their tasks. Totals never fall."""
 
 from __future__ import annotations
 

@@ -15,11 +15,17 @@ from kvorum_client import Transaction
 from kvorum_client._jobs import job_clock
 from kvorum_client.tasks import ScheduleNotFoundError
 from kvorum_client.tasks._stored import schedules, stored_schedules
+from kvorum_client.tasks.inspection import Inspection
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 
 clock = programs.clock
 START = "2030-01-01T00:00:01+00:00"
+
+
+async def next_run(program):
+    inspection = Inspection(program.db.space, program.db.codec)
+    return await program.db.client.run(lambda tr: inspection.next_run(tr, "default"))
 
 
 @pytest.fixture
@@ -152,10 +158,7 @@ async def test_schedules_that_a_worker_cannot_run_stop_no_other(site, clock, cap
         await asyncio.sleep(25)
         assert Counter(program.begun) == {"e": 2, "z": 2}
         assert caplog.text.count("pip install '.[cron]'") == 1
-        assert (
-            await program.db.client.run(lambda tr: stored_schedules.earliest(program.app.store, tr, "default"))
-            < clock()
-        )
+        assert await next_run(program) < clock()
     await site.until(lambda: {*program.begun} == {*"abcdefz"}, within_s=70)
 
 
@@ -171,7 +174,7 @@ async def test_skipped_schedule_is_late_and_no_schedules_runs_none(site, clock, 
     await Program(site, "b").work()
     await asyncio.sleep(40)
     (info,) = await program.app.alist_schedules()
-    earliest = await program.db.client.run(lambda tr: stored_schedules.earliest(program.app.store, tr, "default"))
+    earliest = await next_run(program)
     assert (info.next_at, earliest, caplog.text.count("keeps being skipped")) == (first + 10, first + 10, 1)
     assert (await program.app.arun_schedule("s")).id == info.job
 

@@ -13,9 +13,10 @@ import pytest
 
 from kvorum_client import TooLargeError, Transaction
 from kvorum_client.tasks._logging import scopes
-from kvorum_client.tasks._stored import damage, schema, steps, totals
+from kvorum_client.tasks._stored import damage, schema, steps
 from kvorum_client.tasks._stored.records import STATES, UNFINISHED, Options, Record
 from kvorum_client.tasks._stored.store import encode
+from kvorum_client.tasks.inspection import Inspection
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import simulated
 from tests.unit.tasks.workflows import Program
@@ -56,7 +57,8 @@ async def spoil(program, state, seed):
 
 async def listed(program, states=STATES):
     await program.queue.astats()
-    await program.db.client.run(lambda tr: totals.count(program.app.store, tr, "default", "waiting"))
+    inspection = Inspection(program.db.space, program.db.codec)
+    await program.db.client.run(lambda tr: inspection.count(tr, "default", "waiting"))
     return {job.id: job for state in states for job in await program.queue.ajobs(state)}
 
 

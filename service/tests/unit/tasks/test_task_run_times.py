@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from kvorum_client.tasks._stored import totals
+from kvorum_client.tasks.inspection import Inspection
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -31,7 +31,8 @@ async def test_run_time_leaves_out_the_wait_of_a_job_that_was_claimed_ahead(site
     infos = [await job.ainfo() for job in handles]
     assert any(info._record["ahead"] for info in infos)
     assert [round(info.run_s, 3) for info in infos] == [0.01] * 39 + [0.21] + [0.05] * 4
-    assert await program.db.client.run(partial(totals.read, program.app.store, queue="default")) == {
+    inspection = Inspection(program.db.space, program.db.codec)
+    assert await program.db.client.run(partial(inspection.totals, queue="default")) == {
         "plain": {"done": 40, "cancelled": 0, "failures": 0, "mean_s": 0.015, "longest_s": 0.21},
         "nap": {"done": 4, "cancelled": 0, "failures": 0, "mean_s": 0.05, "longest_s": None},
     }

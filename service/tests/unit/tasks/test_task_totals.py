@@ -8,37 +8,39 @@ from functools import partial
 import pytest
 
 import kvorum
-from kvorum_client.tasks._stored import steps, totals
+from kvorum_client.tasks._stored import purging, steps
 from kvorum_client.tasks._stored.records import Options, Outcome
 from kvorum_client.tasks._stored.store import PAGE, encode
+from kvorum_client.tasks.inspection import Inspection
 
 
 def run(app, step, **arguments):
-    return app.connection.run(app.connection.db.client.run(partial(step, app.store, **arguments)))
+    db = app.connection.db
+    return app.connection.run(db.client.run(partial(step, Inspection(db.space, db.codec), **arguments)))
 
 
 @pytest.mark.extended
 def test_totals_add_up_to_those_of_the_queue_and_end_with_it(kvorum_tasks, monkeypatch):
     """A name may be longer than a key, and a queue may have more totals than one commit deletes."""
-    monkeypatch.setattr(totals, "FORGOTTEN", 7)
+    monkeypatch.setattr(purging, "FORGOTTEN", 7)
     app, names = kvorum.Tasks("memory:"), ["x" * 20_000, *map(str, range(70))]
     for name in names:
         task = app.task(name=name, attempts=2)(lambda number: 1 / number)
         task.enqueue(0), task.enqueue(1), task.enqueue(2).cancel()
     app.queue("other").pause()
     kvorum_tasks.run(app)
-    found, stats = run(app, totals.read, queue="default"), app.queue().stats()
+    found, stats = run(app, Inspection.totals, queue="default"), app.queue().stats()
     assert [(each["done"], each["cancelled"], each["failures"]) for each in found.values()] == [(1, 1, 2)] * 71
     assert (stats.done, stats.cancelled, stats.failures) == (71, 71, 142)
-    assert run(app, type(app.store).queues) == ["default", "other"]
-    first, rest = run(app, totals.count, queue="default", state="dead", limit=70)
-    second, end = run(app, totals.count, queue="default", state="dead", after=rest, limit=1)
+    assert run(app, Inspection.queues) == ["default", "other"]
+    first, rest = run(app, Inspection.count, queue="default", state="dead", limit=70)
+    second, end = run(app, Inspection.count, queue="default", state="dead", after=rest, limit=1)
     assert (first + second, end) == (dict.fromkeys(found, 1), None)
 
     app.queue().purge("dead")
-    assert run(app, totals.read, queue="default") == found
+    assert run(app, Inspection.totals, queue="default") == found
     app.queue().delete()
-    assert (run(app, totals.read, queue="default"), run(app, type(app.store).queues)) == ({}, ["other"])
+    assert (run(app, Inspection.totals, queue="default"), run(app, Inspection.queues)) == ({}, ["other"])
 
 
 def test_job_keeps_its_first_error_and_the_latest_four(kvorum_tasks):
