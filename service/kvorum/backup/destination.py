@@ -13,12 +13,11 @@ from typing import TYPE_CHECKING
 
 from kvorum.backup.age import fingerprints, parse_recipients
 from kvorum.backup.chunks import BrokenStreamError, FileCheck, SnapshotFileError, verified_chunks
-from kvorum.backup.envelope import sealed
+from kvorum.backup.envelope import require_zstd, sealed
 from kvorum.backup.folders import Directory, PlaceError
 from kvorum.backup.lineage import Restored
 from kvorum.backup.names import backups_in, name_of
 from kvorum.backup.places import PIPE, is_url, locate
-from kvorum.backup.streams import require
 from kvorum.config.text import directory_slip
 from kvorum_idl.variables import has_variable
 
@@ -101,10 +100,10 @@ class Destination:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)
         self._replace, self._take_over = replace and bool(self.name), take_over
-        # Every release reads a plain file, and needs no extra for it.
+        # Every release and every Python reads a plain file.
         self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self.recipients)
         if not self._plain:
-            require("zstandard", "compression")
+            require_zstd()
 
     def for_recipients(self, encrypt_to: Sequence[str]) -> Destination:
         """The same prefix, with other public keys."""

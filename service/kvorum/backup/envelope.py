@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
+import importlib.util
 from contextlib import closing
 from itertools import chain
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 from kvorum.backup import age
 from kvorum.backup.chunks import SnapshotFileError
-from kvorum.backup.streams import PIECE_BYTES, as_file, as_pieces, require
+from kvorum.backup.streams import PIECE_BYTES, as_file, as_pieces
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator, Sequence
@@ -17,9 +17,16 @@ if TYPE_CHECKING:
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 
 
+def require_zstd() -> None:
+    """A Python that was built without libzstd still runs a node, and reads and writes plain backups."""
+    if importlib.util.find_spec("_zstd") is None:
+        message = "compression needs the module compression.zstd, and this Python was built without it"
+        raise SnapshotFileError(message)
+
+
 def sealed(chunks: Iterable[bytes], recipients: Sequence[object], level: int = 3) -> Generator[bytes]:
     """The snapshot, compressed, and encrypted if there are recipients."""
-    require("zstandard", "compression")
+    require_zstd()
     compressed = _compressed(chunks, level)
     return age.encrypted(compressed, recipients) if recipients else compressed
 
@@ -39,32 +46,31 @@ def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[b
 
 
 def _compressed(chunks: Iterable[bytes], level: int) -> Generator[bytes]:
-    import zstandard  # noqa: PLC0415 - an extra
+    from compression.zstd import CompressionParameter, ZstdCompressor  # noqa: PLC0415 - see `require_zstd`
 
-    compressor = zstandard.ZstdCompressor(level, write_checksum=True).compressobj()
+    options: dict[int, int] = {CompressionParameter.compression_level: level, CompressionParameter.checksum_flag: 1}
+    compressor = ZstdCompressor(options=options)
     yield from filter(None, map(compressor.compress, chunks))
     yield compressor.flush()
 
 
 def _decompressed(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    require("zstandard", "a compressed backup")
-    import zstandard  # noqa: PLC0415 - an extra
+    """Exactly one frame. However much a piece expands, it is given in parts of at most `PIECE_BYTES`."""
+    require_zstd()
+    from compression.zstd import ZstdDecompressor, ZstdError  # noqa: PLC0415 - see `require_zstd`
 
-    file = as_file(pieces)
-
-    def read(size: int) -> bytes:
-        # The library reads only while its frame is open, and would take a missing end for the end.
-        if data := file.read(size):
-            return data
-        message = "it ends before its end: it was cut short"
-        raise SnapshotFileError(message)
-
-    source: Any = SimpleNamespace(read=read)
-    try:
-        yield from zstandard.ZstdDecompressor().read_to_iter(source, write_size=PIECE_BYTES)
-    except zstandard.ZstdError as problem:
-        message = f"it is damaged ({problem})"
-        raise SnapshotFileError(message) from problem
-    if file.read(1):
+    decompressor = ZstdDecompressor()
+    while not decompressor.eof:
+        if (piece := next(pieces, None) if decompressor.needs_input else b"") is None:
+            message = "it ends before its end: it was cut short"
+            raise SnapshotFileError(message)
+        try:
+            plain = decompressor.decompress(piece, PIECE_BYTES)
+        except ZstdError as problem:
+            message = f"it is damaged ({problem})"
+            raise SnapshotFileError(message) from problem
+        if plain:
+            yield plain
+    if decompressor.unused_data or any(pieces):
         message = "there are bytes after its end: it is not what a node sent"
         raise SnapshotFileError(message)

@@ -11,12 +11,12 @@ import signal
 import socket
 import threading
 import time
+from compression import zstd
 from contextlib import contextmanager, suppress
 
 import obstore
 import pyrage
 import pytest
-import zstandard
 
 import kvorum as library
 from kvorum.testing import Certificates, LocalCluster, Process
@@ -140,7 +140,7 @@ def test_backup_goes_through_a_pipe(cluster, tmp_path) -> None:
     restored.check_returncode()
 
     assert json.loads(restored.stdout)["rows"] == json.loads(saved.stderr)["rows"]
-    (tmp_path / "plain").write_bytes(zstandard.ZstdDecompressor().decompressobj().decompress(saved.stdout))
+    (tmp_path / "plain").write_bytes(zstd.decompress(saved.stdout))
     assert done("snapshot", "status", tmp_path / "plain")["sha256"] == json.loads(saved.stderr)["sha256"]
 
 

@@ -3,11 +3,11 @@
 import hashlib
 import json
 import struct
+from compression import zstd
 from zlib import crc32
 
 import pyrage
 import pytest
-import zstandard
 
 from kvorum.backup.archive import histories
 from kvorum.backup.archive_writer import ArchiveWriter
@@ -43,7 +43,7 @@ def test_pieces_are_what_their_page_says_and_are_still_written_so() -> None:
     assert history.windows == [Window(*EXPECTED["window"])]
 
     def content(data):
-        return zstandard.ZstdDecompressor().decompressobj().decompress(data)
+        return zstd.decompress(data)
 
     files = sorted(FOLDER.rglob("*.log.zst*"))
     assert {file.suffix for file in files} == {".zst", ".age"}

@@ -63,7 +63,6 @@ IMPORTED = (
     "rich.table",
     "typer._adapters",
     "typer._click.decorators",
-    "zstandard",
 )
 """Beside the modules of `PACKAGES`: what they import late."""
 AS_THE_COMMAND = "; import runpy; runpy.run_module('kvorum', run_name='__main__')"

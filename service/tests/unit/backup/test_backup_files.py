@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import subprocess
+import sys
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
 
@@ -13,12 +15,15 @@ import pytest
 
 import kvorum
 from kvorum.app.administration.last_backup import record_of
+from kvorum.backup import age
 from kvorum.backup.catalogue import Timeline
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
+from kvorum.backup.envelope import opened, sealed
 from kvorum.backup.folders import Directory
 from kvorum.backup.names import SAVE, Listed, Policy
 from kvorum.backup.source import EmptyPrefixError, find_backup
+from kvorum.backup.streams import PIECE_BYTES
 from kvorum.config.moment import read_duration
 from kvorum.restore import proof
 from kvorum.restore.directory_snapshot import directory_snapshot
@@ -71,6 +76,42 @@ def test_backup_cut_or_changed_gives_an_error_or_the_same_data(encrypt_to, chunk
         except SnapshotFileError:
             continue
         assert (encrypt_to, read) == ([], chunks)
+
+
+@pytest.mark.parametrize("more", [b"\0", b"text", b"".join(sealed([], ()))], ids=["zero", "text", "frame"])
+def test_bytes_after_the_end_are_refused(more, chunks, tmp_path) -> None:
+    """A second frame too, though it adds no data."""
+    (tmp_path / "long").write_bytes(b"".join(sealed(chunks, ())) + more)
+    with pytest.raises(SnapshotFileError, match="bytes after its end"):
+        find_backup(str(tmp_path / "long")).verify()
+
+
+def test_bytes_after_a_frame_that_ends_with_a_piece_are_refused() -> None:
+    """The decompressor then has none of them."""
+    noise, end = random.Random(1).randbytes(PIECE_BYTES), len(age.MAGIC) + PIECE_BYTES
+    frames = (b"".join(sealed([noise[:-less]], ())) for less in range(1, 100))
+    frame = next(each for each in frames if len(each) == end)
+    assert noise.startswith(b"".join(opened(iter([frame]), ())))
+    with pytest.raises(SnapshotFileError, match="bytes after its end"):
+        list(opened(iter([frame, b"more"]), ()))
+
+
+def test_small_file_expands_a_piece_at_a_time() -> None:
+    """So a reader can stop at its own bound."""
+    sizes = [*map(len, opened(sealed([bytes(PIECE_BYTES)] * 8, ()), ()))]
+    assert (max(sizes), sum(sizes)) == (PIECE_BYTES, 8 * PIECE_BYTES)
+
+
+def test_python_without_zstd_has_only_plain_backups(chunks, tmp_path, monkeypatch) -> None:
+    """It says so before it writes anything."""
+    packed = Destination(f"{tmp_path}/").write(chunks).name
+    monkeypatch.setitem(sys.modules, "_zstd", None)
+    Destination(f"{tmp_path}/plain").write(chunks)
+    assert list(find_backup(f"{tmp_path}/plain").chunks()) == chunks
+    with pytest.raises(SnapshotFileError, match="built without it"):
+        Destination(f"{tmp_path}/")
+    with pytest.raises(SnapshotFileError, match="built without it"):
+        find_backup(str(tmp_path / packed)).verify()
 
 
 @pytest.mark.needs("age", "zstd")
