@@ -30,8 +30,11 @@ class Page[R]:
     """The records."""
     cursor: str | None
     """Pass it as ``after`` to get the next page. It is text that fits into a URL, and None on the last page."""
-    unreadable: tuple[UnreadableRecordError, ...] = ()
-    """With ``skip_unreadable``, an error for each record that the page has left out."""
+
+    @property
+    def unreadable(self) -> tuple[UnreadableRecordError, ...]:
+        """With ``skip_unreadable``, an error for each record that was left out. No JSON of the page has this."""
+        return tuple(vars(self).get("unreadable", ()))
 
 
 class Span(NamedTuple):

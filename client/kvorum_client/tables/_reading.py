@@ -49,7 +49,10 @@ class Reading[R]:
                     errors.append(self._place.unreadable(key, error))
         if errors and not skips:
             raise errors[0]
-        return Page(records, cursor, tuple(errors))
+        page = Page(records, cursor)
+        if errors:
+            vars(page)["unreadable"] = errors
+        return page
 
     def each(self, found: Iterable[tuple[bytes, bytes | None]]) -> list[R | None]:
         """The record or None for each pair of a packed key and its stored value."""

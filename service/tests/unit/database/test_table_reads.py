@@ -2,7 +2,7 @@
 
 import itertools
 import pickle
-from dataclasses import dataclass, field, make_dataclass
+from dataclasses import asdict, dataclass, field, make_dataclass
 from datetime import date
 from decimal import Decimal
 from enum import Enum
@@ -120,6 +120,16 @@ def test_value_that_the_class_would_make_up_is_refused_until_a_rewrite_stores_it
         users.rewrite(each, "fill", dict)
         users.prepare(each)
     assert users.get(db, 1) in by_more.page(db, users.get(db, 1).more).items
+
+
+def test_a_page_is_a_model_for_a_web_framework(db):
+    """FastAPI makes a schema of the type that a view returns, and Flask writes the fields of a dataclass."""
+    db.set(("user", "record", 1), "damaged")
+    page = kvorum.Table("user", User, key="id").page(db, skip_unreadable=True)
+    wanted = {"items": [{"id": 2, "name": "bo"}], "cursor": None}
+
+    assert pydantic.TypeAdapter(kvorum.Page[User]).dump_python(page) == asdict(page) == wanted
+    assert [error.key for error in page.unreadable] == [1]
 
 
 def test_one_record_of_older_code_stops_no_start(db):
