@@ -146,6 +146,28 @@ class TestOnCommit(TasksMixin, TransactionTestCase):
             job = app.db.run(lambda tr: count_orders.using(tr=tr).enqueue())
         assert waiting() == [job.id]
 
+    def test_a_job_of_django_tasks_joins_an_async_transaction(self):
+        """It is stored with the commit, and Django's signal tells of it."""
+        told = []
+
+        def hear(task_result, **_):
+            told.append(task_result.id)
+
+        @app.task(attempts=1, name=f"{self.id()}.enqueues")
+        async def enqueues(tr, *, fails):
+            result = await tasks.echo.aenqueue(7)
+            if fails:
+                raise OSError
+            return result.id
+
+        signals.task_enqueued.connect(hear)
+        enqueues.enqueue(fails=True)
+        assert [job.state for job in self.run_tasks()] == ["dead"]
+        enqueues.enqueue(fails=False)
+        first, second = self.run_tasks()
+        assert (second.id, second.state, second.arguments) == (first.result, "done", ([7], {}))
+        assert told[-1] == second.id
+
     @override_settings(TIME_ZONE="Asia/Tokyo")
     def test_a_cron_line_is_in_the_sites_time_zone(self):
         """Whether it is stored or declared. An interval has none."""

@@ -19,7 +19,8 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils.json import normalize_json
 
-from kvorum_client.database import TooLargeError
+from kvorum_client.database import AsyncTransaction, TooLargeError
+from kvorum_client.database.transactions.running import given_or_running
 from kvorum_client.tasks._api.app import options_of, signature_of
 from kvorum_client.tasks._api.handles import JobFailedError
 from kvorum_client.tasks._attempt.running import current_job, stored_result
@@ -122,6 +123,14 @@ class KvorumBackend(BaseTaskBackend):
             task_enqueued.send(type(self), task_result=self.task_result(task, job))
 
         return self.task_result(task, self.task_for(task).submit(self.plain(args), self.plain(kwargs), tell))
+
+    async def aenqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Async version of `enqueue`. Django would call that in a thread, which can't join an async transaction."""
+        if not isinstance(tr := given_or_running(None), AsyncTransaction):
+            return await super().aenqueue(task, args, kwargs)
+        result = self.task_result(task, await self.task_for(task).submit_in(tr, self.plain(args), self.plain(kwargs)))
+        await task_enqueued.asend(type(self), task_result=result)
+        return result
 
     def plain(self, value: Any) -> Any:
         """Django allows numbers as the keys of a dict, and leaves it to JSON to make strings of them."""

@@ -18,14 +18,14 @@ from django.core.signals import setting_changed
 
 from kvorum_client._jobs.job_clock import new_id
 from kvorum_client.backends.connection import Connection
-from kvorum_client.database import TooLargeError, Transaction
+from kvorum_client.database import AsyncTransaction, TooLargeError, Transaction
 from kvorum_client.database.transactions.running import WAY_OUT, given_or_running
 from kvorum_client.tasks import at_once
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._stored.records import JobInfo, current
 from kvorum_client.tasks.django import sql
 from kvorum_client.tasks.django.changes import Change
-from kvorum_client.toolkit import check_url
+from kvorum_client.toolkit import check_url, must_be_awaited
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.tasks._api.handles import JobHandle
     from kvorum_client.tasks._logging.failures import Failure
-    from kvorum_client.tasks._stored.records import Options
+    from kvorum_client.tasks._stored.records import Options, Record
 
 
 ARGUMENTS_BYTES_MAX: Final = 4 * 1024 * 1024
@@ -60,15 +60,26 @@ class SiteTask[**P, R](Task[P, R]):
         super().__init__(app, function, name, options)
         self.function = sql.renewing(function)
 
-    def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
-        """Enqueue a job now or at the SQL commit, and then call ``then(job)``. Returns the job at once."""
-        codec, tr = self.app.store.codec, given_or_running(None, Transaction)
+    def _new_job(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Record, bytes, JobInfo]:
+        """What `job_for` gives, with an id; and the job as its caller sees it before it is stored."""
+        codec = self.app.store.codec
         fields, stored = self.job_for(args, kwargs, codec)
         if len(stored) > ARGUMENTS_BYTES_MAX:
             msg = f"a job's arguments may have {ARGUMENTS_BYTES_MAX} bytes, not {len(stored)}"
             raise TooLargeError(msg)
         fields["id"] = new_id()
-        job = JobInfo(fields | {"attempts": 0}, codec, stored)
+        return fields, stored, JobInfo(fields | {"attempts": 0}, codec, stored)
+
+    async def submit_in(self, tr: AsyncTransaction, args: Sequence[Any], kwargs: Mapping[str, Any]) -> JobInfo:
+        """Enqueue a job that has no key with the commit of ``tr``."""
+        fields, stored, job = self._new_job(args, kwargs)
+        await must_be_awaited(tr, "task.aenqueue", self._put((fields, stored), tr))
+        return job
+
+    def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
+        """Enqueue a job now or at the SQL commit, and then call ``then(job)``. Returns the job at once."""
+        tr = given_or_running(None, Transaction)
+        fields, stored, job = self._new_job(args, kwargs)
         if "key" in fields:
             _keyed[job.id] = job
         predecessors = [_keyed.get(each, each) for each in fields.get("after", ())]
