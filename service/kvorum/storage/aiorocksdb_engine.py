@@ -19,8 +19,7 @@ from aiorocksdb.db_api import RBatch, RColumnFamily, RDb, RIterator  # isort: sk
 from kvorum.core.errors import WriteStalledError
 from kvorum.storage.rocksdb import (
     BLOCK_BYTES,
-    DELETIONS_TRIGGER,
-    DELETIONS_WINDOW,
+    DELETIONS_IN_A_ROW,
     FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
@@ -91,7 +90,7 @@ def _options(tuning: EngineTuning) -> Options:
     }
     options = Options()
     text = ";".join(f"{name}={value}" for name, value in wanted.items())
-    _check(set_options(options, text, DELETIONS_WINDOW, DELETIONS_TRIGGER, 0))
+    _check(set_options(options, text, DELETIONS_IN_A_ROW, DELETIONS_IN_A_ROW, 0))
     return options
 
 

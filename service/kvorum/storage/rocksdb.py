@@ -52,13 +52,14 @@ An iterator steps over this many replaced rows of one key, and then seeks the ne
 A seek searches every memtable, and costs about as much as these steps. RocksDB's default of 8 suits a single memtable.
 """
 
-DELETIONS_WINDOW: Final = 50_000
-DELETIONS_TRIGGER: Final = 45_000
+DELETIONS_IN_A_ROW: Final = 350 * 128
 """
-A file is compacted if it has this many deletions within that many entries: a step over them takes some milliseconds.
+A file is compacted if it has this many deletions in a row: a step over them takes some milliseconds.
 
 This is for deadlines and the journal of sessions, which delete rows without a sweep. Such a compaction rewrites up to
-`COMPACTION_BYTES_MAX` of other rows too, so it must be rare.
+`COMPACTION_BYTES_MAX` of other rows too, so it must be rare. A sweep beside writes must not set it off.
+
+RocksDB counts in a window of 128 equal parts, so only a multiple of 128 means that no other row lies between.
 """
 
 COMPACTION_BYTES_MAX: Final = 256 * MEBIBYTE

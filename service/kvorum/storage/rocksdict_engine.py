@@ -31,8 +31,7 @@ from rocksdict import WriteBatch as RocksdictBatch
 from kvorum.core.errors import WriteStalledError
 from kvorum.storage.rocksdb import (
     BLOCK_BYTES,
-    DELETIONS_TRIGGER,
-    DELETIONS_WINDOW,
+    DELETIONS_IN_A_ROW,
     FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
@@ -97,7 +96,7 @@ def _options(tuning: EngineTuning, cache: Cache) -> Options:
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
     options.set_max_sequential_skip_in_iterations(REPLACED_ROWS_SKIPPED_MAX)
-    options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
+    options.add_compact_on_deletion_collector_factory(DELETIONS_IN_A_ROW, DELETIONS_IN_A_ROW, 0)
     options.set_max_compaction_bytes(tuning.compaction_bytes)
     options.set_max_bytes_for_level_base(tuning.compaction_bytes)
     options.set_target_file_size_base(tuning.scaled(TABLE_BYTES))

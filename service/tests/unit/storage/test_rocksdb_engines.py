@@ -20,7 +20,7 @@ from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError, StorageFailedError, WriteStalledError
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
-from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, MEBIBYTE, EngineTuning, unmerged_bytes
+from kvorum.storage.rocksdb import DELETIONS_IN_A_ROW, MEBIBYTE, EngineTuning, unmerged_bytes
 from tests.support.tools import as_params
 from tests.support.waiting import until
 
@@ -115,7 +115,7 @@ def test_rocksdb_engine_compacts_by_itself_only_for_a_long_run_of_deletions(name
     """Reads would have to step over them; a few are not worth rewriting other rows."""
     chance = random.Random(1)
     engine = open_engine(name, tmp_path)
-    for deletions in (DELETIONS_TRIGGER // 10, DELETIONS_WINDOW):
+    for deletions in (DELETIONS_IN_A_ROW // 10, 50_000):
         assert engine.statistics().compacted_bytes == 0
         batch = engine.batch()
         batch.put(b"a", chance.randbytes(1000))
@@ -127,6 +127,26 @@ def test_rocksdb_engine_compacts_by_itself_only_for_a_long_run_of_deletions(name
 
     figures = engine.statistics()
     assert figures.flushed_bytes > 100_000
+    engine.close()
+
+
+def test_rocksdb_engine_leaves_the_deletions_of_a_sweep_beside_writes_to_its_compaction(
+    name: str, tmp_path: Path
+) -> None:
+    """A compaction for each flushed file would rewrite a level many times during one sweep."""
+    engine = open_engine(name, tmp_path)
+    batch = engine.batch()
+    for number in range(60_000):
+        if number % 1000:
+            batch.delete(b"k%06d" % number)
+        else:
+            batch.put(b"k%06d" % number, b"v")
+    engine.write(batch)
+    engine.flush()
+
+    assert engine.property_text("rocksdb.compaction-pending") == "0"
+    assert engine.property_text("rocksdb.num-running-compactions") == "0"
+    assert engine.property_text("rocksdb.num-files-at-level0") == "1"
     engine.close()
 
 
