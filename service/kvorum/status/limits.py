@@ -33,7 +33,8 @@ def problems(survey: Survey, now_ms: float) -> Iterator[Problem]:
     total, failed = sum(each[0] for each in calls), sum(each[1] for each in calls)
     if survey.has_leader and failed > FAILED_SHARE * total + 2:
         text = f"{failed / total:.0%} of the requests of the last half minute have failed"
-        yield Problem(WARNING, "KvorumRpcErrors", text, "repair the other problems first, and look for overload")
+        way_out = "this ends half a minute after an outage; if there was none, look for overload"
+        yield Problem(WARNING, "KvorumRpcErrors", text, way_out)
     for node in survey.nodes:
         name = survey.site.name(node.node_id)
         yield from _of_room(name, node)

@@ -28,6 +28,12 @@ def test_pages_give_their_problems_and_no_others(wanted):
     assert all(problem.way_out for problem in found(*CASES[wanted]))
 
 
+def test_failed_requests_of_a_recovered_cluster_point_to_no_other_problem():
+    """They are the only problem that is left."""
+    (problem,) = found(*CASES["RpcErrors"])
+    assert problem.way_out.startswith("this ends half a minute after an outage")
+
+
 def test_each_alert_has_a_problem_or_needs_a_time_series():
     """Never both. The console links each problem to the runbook of its alert."""
     rules = re.findall(r"- alert: Kvorum(\w+)", (ROOT / "helm/kvorum/files/alerts.yaml").read_text())
