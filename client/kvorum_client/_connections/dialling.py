@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ipaddress
+import os
 import ssl
 from contextvars import ContextVar
 from functools import partial
@@ -123,6 +124,13 @@ async def _addresses(host: str, port: int) -> list[str]:
     return await names[host, port].addresses()
 
 
+def _in_words(problem: Exception) -> str:
+    """For an error of the system, asyncio gives only its number and the address. TLS and names have other numbers."""
+    if type(problem).__module__ == "builtins" and (number := getattr(problem, "errno", None)):
+        return os.strerror(number)
+    return getattr(problem, "strerror", None) or str(problem) or "no answer in time"
+
+
 class Monitor(NamedTuple):
     """Hears what concerns other addresses too."""
 
@@ -222,7 +230,7 @@ class Dialler:
         try:
             return await self.connect(deadline, kind, answered=answered)
         except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
-            text = f"cannot connect to {self._address.endpoint}: {str(problem) or 'no answer in time'}"
+            text = f"cannot connect to {self._address.endpoint}: {_in_words(problem)}"
             refusal, timed_out = text if isinstance(problem, _RefusedError) else None, isinstance(problem, TimeoutError)
             is_crowded = isinstance(problem, TurnedAwayError)
             self._address.dial_failed(deadline.loop.time(), timed_out=timed_out, refusal=refusal, is_crowded=is_crowded)
