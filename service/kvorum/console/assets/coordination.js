@@ -4,7 +4,8 @@ import { h } from "./dom.js";
 import {
   action, badge, card, confirm, count, counted, duration, editsHint, empty, heading, link, loaded, names, pager, preview, table,
 } from "./parts.js";
-import { ask, insist, notify, poll, repeat, resource, warn, write } from "./state.js";
+import { ask, insist, poll, repeat, resource, write } from "./state.js";
+import { atOnce, jobList } from "./tasks.js";
 
 const WAITERS_SHOWN = 8;
 
@@ -113,14 +114,14 @@ export function deadLettersView(fields, signal) {
     return found ? done : "This dead letter was already retried or discarded.";
   }
   const subject = (job) => (job.task ? h("bdi.preview", job.task.task || "unknown task") : preview(job));
-  const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, warn);
-  const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "The jobs on this page will run again."), async () => {
+  const retry = (job) => atOnce(take("retry", job, "The job is back in its queue."));
+  const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", [h("p", "These jobs will run again."), jobList(jobs.map(subject))], async () => {
     for (const job of jobs) await write("retry", { queue: fields.queue, id: job.id });
     await letters.load();
     return "The jobs are back in their queue.";
   });
   const discard = (job) => confirm("Discard this job?", "Discard",
-    [h("p", "The job will be deleted, and will never run."), h("p.value-box", subject(job))],
+    [h("p", "The job will be deleted, and will never run."), jobList([subject(job)])],
     () => take("discard", job, "The job was discarded."));
   const row = (job) => ({
     key: job.id,

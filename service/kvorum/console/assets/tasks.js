@@ -9,6 +9,7 @@ import { ask, insist, notify, poll, state, warn, write } from "./state.js";
 import { valueBox } from "./value.js";
 
 export const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
+const REST_MS = 1000;
 const SECTIONS = { tasks: "Queues of tasks", "by-task": "By task", workers: "Workers", schedules: "Schedules" };
 
 // The request, the states that it is for, what to ask first, and the word for what was done.
@@ -31,18 +32,26 @@ export function when(time, now) {
 
 /** Make a change, show its effect, and say so. */
 export const change = (found, name, fields, say) => write(name, fields).finally(found.load).then(say);
-export const atOnce = (promise) => promise.then(notify, warn);
 
-/** The buttons for jobs in one state. */
-function jobActions(found, app, jobState, ids, more) {
+/** For a change that asks nothing first. Its button rests a little longer, so a second press does not repeat or undo it. */
+export const atOnce = (promise) => promise.then(notify, warn).then(() => new Promise((go) => setTimeout(go, REST_MS)));
+
+/** The buttons for jobs in one state. If the jobs were `picked` from a list, a change ends that choice. */
+function jobActions(found, app, jobState, jobs, picked) {
+  const ids = jobs.map((job) => job.id);
+  const named = (job) => [h("strong", taskName(job.task)), picked && call(job), h("div.mono.muted", job.id)];
   return Object.entries(CHANGES).filter(([, [, states]]) => states.includes(jobState)).map(([verb, [name, , warning, done]]) => {
     const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had changed state${name === "retry-jobs" ? ", or another job has the same key" : ""}` : ""}.`;
-    const act = () => change(found, name, { app, ids: ids.join(" ") }, say);
+    const act = () => (picked?.clear(), change(found, name, { app, ids: ids.join(" ") }, say));
     const what = counted(ids.length, "job");
-    const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, h("p", warning), act) : atOnce(act()));
-    return action(verb, click, { class: warning && "danger", ...more });
+    const question = () => [h("p", warning), jobList(jobs.map(named))];
+    const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, question(), act) : atOnce(act()));
+    return action(picked ? `${verb} ${ids.length} selected` : verb, click, { class: warning && "danger", disabled: !ids.length });
   });
 }
+
+/** The jobs that a dialog asks about. */
+export const jobList = (items) => h("ul.value-box.jobs", { tabindex: 0, "aria-label": "Jobs" }, items.map((item) => h("li", item)));
 
 function pauseAction(found, app, { name, paused }) {
   const say = () => (paused ? "The queue is resumed." : "The queue is paused. Running jobs continue.");
@@ -192,7 +201,7 @@ export function jobsView(fields, signal) {
   }
   function draw({ rows, next, stats, path, now }) {
     const all = rows.map((job) => job.id);
-    const ids = all.filter((id) => picked.has(id));
+    for (const id of picked) if (!all.includes(id)) picked.delete(id); // a job that comes back is not picked
     const isDone = jobState === "done";
     return [
       fields.task
@@ -205,8 +214,8 @@ export function jobsView(fields, signal) {
         h("div.card-head",
           canPick() && rows.length > 0
             ? h("div.tools",
-                h("label.check", h("input", { type: "checkbox", checked: ids.length === all.length, onchange: pick(all) }), "Select all"),
-                jobActions(found, app, jobState, ids, { disabled: !ids.length }))
+                h("label.check", h("input", { type: "checkbox", checked: picked.size === all.length, onchange: pick(all) }), "Select all"),
+                jobActions(found, app, jobState, rows.filter((job) => picked.has(job.id)), picked))
             : h("h2", `${capital(jobState)} jobs`),
           filter()),
         rows.length
@@ -264,6 +273,6 @@ export function jobView({ app, id }, signal) {
       h("div.split.halves", value("Arguments", job.arguments, true), value("Result", job.result)),
     ];
   }
-  const tools = () => found.data?.job && jobActions(found, app, found.data.job.state, [id]);
+  const tools = () => found.data?.job && jobActions(found, app, found.data.job.state, [found.data.job]);
   return { main: found, draw: () => [heading("Job", "", tools()), loaded(found, draw)] };
 }

@@ -16,8 +16,8 @@ const FIGURES = [
 
 const place = ({ host, address }) => [host, address].filter(Boolean).join(" · ");
 const who = (client) =>
-  client && [h("bdi", [client.user, client.program].filter(Boolean).join(" · ")), h("div.muted", h("bdi", place(client)))];
-const key = (text) => h("div", h("bdi.mono", text));
+  client && h("div.who", h("bdi", [client.user, client.program].filter(Boolean).join(" · ")), h("div.muted", h("bdi", place(client))));
+const key = (text) => h("div.what", h("bdi.mono", text));
 const figures = (row) => FIGURES.map(([, name, show]) => show(row[name]));
 const NUMBERS = FIGURES.map(([title]) => `${title}.num`);
 const OF_KEYS = { columns: ["Key.title", ...NUMBERS, "Mostly by"], cells: (row) => [key(row.key), ...figures(row), who(row.client)] };

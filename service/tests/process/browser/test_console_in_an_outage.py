@@ -47,6 +47,9 @@ def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root,
     expect(cluster.row("leader").filter(has_not_text=leader.endpoint)).to_have_count(1)
     cluster.shows("One more failure would cost the quorum")
     cluster.inspect("leader-killed")
+    keys.follow("Top")
+    keys.shows(f"cannot connect to {leader.endpoint}: Connection refused")
+    keys.browse("shop")
     db.set("price", 6)
     expect(keys.cell("price", "Value")).to_have_text("6")
 

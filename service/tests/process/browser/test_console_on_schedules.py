@@ -6,6 +6,12 @@ import kvorum
 from tests.process.browser.tab import expect
 
 MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
+PRESS_AGAIN_AFTER_THE_NOTICE = """() => new MutationObserver((_, self) => {
+    self.disconnect();
+    const button = document.activeElement;
+    setTimeout(() => button.click(), 300);
+}).observe(document.querySelector("[role=status]"), { childList: true })"""
+"""The page's own timer is as quick on a busy machine."""
 
 
 @pytest.mark.extended
@@ -56,7 +62,7 @@ def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
 
 
 def test_no_button_acts_twice(ops, root):
-    """Not while its request runs, be it a plain button or a dialog's; nor by a double click whose answer is quick."""
+    """Not while its request runs, be it a plain button or a dialog's; nor by a second press after a quick answer."""
     app, held = kvorum.Tasks(root / "clicked"), []
     app.set_schedule("daily", app.task(name="report")(lambda: None), every=100 * 86_400)
     ops.page.goto(f"{ops.address}#/schedules?app=t{app.store.space.prefix.hex()}")
@@ -73,6 +79,7 @@ def test_no_button_acts_twice(ops, root):
         held.clear()
         route.continue_()
 
+    ops.page.evaluate(PRESS_AGAIN_AFTER_THE_NOTICE)
     press_twice(ops.button("Run now"), "run-schedule")
     ops.shows("A job was enqueued")
 

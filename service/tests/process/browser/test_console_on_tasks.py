@@ -74,10 +74,11 @@ def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root,
         ops.page.get_by_label("Filter").fill("unknown")
         ops.button("Filter").click()
         expect(ops.rows).to_have_count(1)
-        expect(ops.button("Cancel")).to_be_disabled()
+        expect(ops.button("Cancel 0 selected")).to_be_disabled()
         ops.page.get_by_label(f"Select {ids['waiting']}").check()
-        ops.button("Cancel").click()
+        ops.button("Cancel 1 selected").click()
         expect(ops.dialog.get_by_role("button")).to_have_text(["Go back", "Cancel 1 job"])
+        expect(ops.dialog.get_by_role("listitem")).to_have_text([f"unknown(){ids['waiting']}"])
         ops.button("Cancel 1 job").click()
         ops.shows("1 job cancelled")
         ops.field("Job id").fill(f" {ids['done']} ")
@@ -87,6 +88,33 @@ def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root,
         assert [app.job(ids[state]).info().state for state in ("dead", "waiting")] == ["waiting", "cancelled"]
         assert app.queue(MARKUP).stats().paused
         assert "cancel-jobs" in logs()
+
+
+def test_a_job_that_returns_to_a_list_is_not_selected(ops, root):
+    """Neither if it is back before the page has missed it, nor if a program took it out."""
+    app = kvorum.Tasks(root / "ticked")
+    first, second = map(app.task(name="charge")(lambda customer: customer).enqueue, ("ana", "bo"))
+    assert [first.cancel(), second.cancel()] == [True, True]
+
+    def comes_back_at_once(route):
+        response = route.fetch()
+        first.cancel()
+        route.fulfill(response=response)
+
+    ops.page.route("**/api/retry-jobs", comes_back_at_once)
+    ops.page.goto(f"{ops.address}#/jobs?app=t{app.store.space.prefix.hex()}&queue=default&state=cancelled")
+    ops.allow_edits()
+    ops.page.get_by_label(f"Select {first.id}").check()
+    ops.button("Retry 1 selected").click()
+    ops.shows("1 job requeued")
+    ops.page.get_by_label(f"Select {second.id}").check()
+    expect(ops.main.locator(":checked")).to_have_count(1)
+
+    second.retry()
+    expect(ops.rows).to_have_count(1)
+    second.cancel()
+    expect(ops.rows).to_have_count(2)
+    expect(ops.button("Retry 0 selected")).to_be_disabled()
 
 
 def test_reader_sees_the_tasks_of_their_subspace_and_is_offered_no_change(visitor, nodes, root):
