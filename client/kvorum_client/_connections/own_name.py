@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import socket
 import sys
+from contextvars import ContextVar
 from pathlib import PurePath
 from typing import Final
 
 NAME_CHARACTERS_MAX: Final = 48
 """So the call stays among the small messages that a busy node parses at once."""
+
+PART: Final = ContextVar("part", default="")
+"""The name of a part of a program, such as a node's console. Its connections tell that name instead."""
 
 _given = ""
 
@@ -21,7 +25,7 @@ def name_program(name: str) -> None:
 
 def own_name() -> dict[str, object]:
     """The fields of ``getStatus``, such as ``manage.py`` and ``web-7d9f``."""
-    names = {"program": program_name(), "host": socket.gethostname()}
+    names = {"program": PART.get() or program_name(), "host": socket.gethostname()}
     return {field: name[:NAME_CHARACTERS_MAX].encode(errors="replace").decode() for field, name in names.items()}
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import zlib
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,6 +14,7 @@ from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
 from kvorum_client._connections.connection import ConnectionLostError
+from kvorum_client._connections.own_name import PART
 from kvorum_client.errors import (
     ClientClosedError,
     KvorumError,
@@ -40,8 +42,16 @@ async def _session(question: Question) -> dict[str, Any]:
     return {"user": question.session.user}
 
 
+async def _readable(question: Question) -> dict[str, Any]:
+    """A mark of what may be read of a key or a folder. Only a read shows whether that is anything."""
+    spans = await question.spans(_edited(question, "key" if question.text("key") else "folder"), question.family)
+    await question.inspector.count(*spans[0], await question.version(), 1)
+    return {"mark": zlib.crc32(repr(spans).encode())}
+
+
 READS: Final[dict[str, Answer]] = {
     "session": _session,
+    "readable": _readable,
     "keys": keys.page,
     "search": search.search,
     "key": keys.key,
@@ -102,11 +112,19 @@ class Api:
 
     async def answer(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> dict[str, Any]:
         """Answer a request that the source has admitted; raises RefusedError."""
+        PART.set("kvorum console")
+        if name == "log-out":
+            self._cluster.log_out(visitor)
+            self._source.log_out(visitor)
+            return {}
         if name == "cluster":
             view = await self._cluster.of(visitor)
             return await view.current()
         if name == "caches":
             return await caches.listing(self._source, await self._cluster.of(visitor))
+        return await self._answer_in_session(name, arguments, visitor)
+
+    async def _answer_in_session(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> dict[str, Any]:
         function = READS.get(name) or WRITES.get(name)
         if function is None:
             raise RefusedError("invalid", "The console has no such request; reload the page.")

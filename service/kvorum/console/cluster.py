@@ -11,9 +11,11 @@ import asyncio
 import contextlib
 import math
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.admin.pages import page_of
+from kvorum.console.kept import Kept
 from kvorum.console.source import STRANGER, RefusedError
 from kvorum.status.placement import find_placement
 from kvorum.status.problems import diagnose
@@ -34,7 +36,7 @@ KEPT_S: Final = 1.9
 """All who look within this time get the same answer. A page asks every two seconds."""
 SAMPLES: Final = 150
 VIEWS_MAX: Final = 8
-"""Of visitors who have logged in; another one replaces the least recently used."""
+"""Of visitors who have logged in."""
 
 _OF_THE_CLUSTER: Final = ("bytes", "quota_bytes", "closed", "last_backup")
 
@@ -63,7 +65,7 @@ class ClusterViews:
     def __init__(self, source: Source) -> None:
         self._source = source
         self._public = ClusterView(source, STRANGER)
-        self._views: dict[Visitor, ClusterView] = {}
+        self._views = Kept(partial(ClusterView, source), VIEWS_MAX)
 
     async def of(self, visitor: Visitor) -> ClusterView:
         """A token that does not count gets what everybody gets."""
@@ -73,16 +75,15 @@ class ClusterViews:
             await self._source.session(visitor)
         except RefusedError, KvorumError:
             return self._public
-        view = self._views.pop(visitor) if visitor in self._views else ClusterView(self._source, visitor)
-        self._views[visitor] = view
-        if len(self._views) > VIEWS_MAX:
-            await self._views.pop(next(iter(self._views))).close()
-        return view
+        return self._views.use(visitor)
+
+    def log_out(self, visitor: Visitor) -> None:
+        """End the visitor's view."""
+        self._views.end(visitor)
 
     async def close(self) -> None:
         """Close all clients."""
-        for view in (self._public, *self._views.values()):
-            await view.close()
+        await asyncio.gather(self._public.close(), self._views.close())
 
 
 class ClusterView:
@@ -263,9 +264,10 @@ class ClusterView:
         return merged
 
     async def close(self) -> None:
-        """Close the clients."""
-        for client in list(self._clients.values()):
-            await client.close()
+        """Close the clients, after a survey that may be making more of them."""
+        async with self._asking:
+            for client in self._clients.values():
+                await client.close()
 
 
 def _health(node: Node) -> str:

@@ -94,6 +94,9 @@ class LocalSource:
         """See `Source`."""
         return Session(self._client, None)
 
+    def log_out(self, visitor: Visitor) -> None:
+        """The session is the URL's, and stays."""
+
     async def readable(self, session: Session, family: str | None) -> list[Span]:  # noqa: ARG002 - as above
         """The subspace of the URL."""
         return [(self.home, self.home + BEHIND_ALL if self.home else END)]

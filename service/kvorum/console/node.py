@@ -8,6 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum.app import reports
+from kvorum.console.kept import Kept
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.observe.callers import NOBODY, Callers
 from kvorum.security.accounts import Right
@@ -30,7 +31,6 @@ OWN: Final = "this-node.invalid"
 """What its clients call the node."""
 TIMEOUT_S: Final = 4.0
 SESSIONS_MAX: Final = 32
-"""Clients that are kept. Another one replaces the least recently used, which is made anew when it is needed."""
 
 
 class NodeSource:
@@ -48,7 +48,7 @@ class NodeSource:
         self.options = Options.of_node(node.settings)
         own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
         self._callers = Callers(names=[*own, *node.settings.console.hosts])
-        self._sessions: dict[Visitor, KvorumClient] = {}
+        self._sessions = Kept(self._client, SESSIONS_MAX)
 
     def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:
         """A network policy may let more callers reach this port than the client port, so data needs a reason."""
@@ -127,7 +127,7 @@ class NodeSource:
         from kvorum_client import PermissionDeniedError, Token  # noqa: PLC0415
         from kvorum_client._api.inspection import Inspector  # noqa: PLC0415
 
-        user, kept = None, self._sessions.get(visitor)
+        user, kept = None, self._sessions.things.get(visitor)
         if Token(visitor.token).current() != visitor.token:
             raise RefusedError("login", "This is no token. Paste it alone, without quotes.")
         if visitor.token:
@@ -135,21 +135,17 @@ class NodeSource:
             try:
                 user = await Inspector(client).user_of(visitor.token)
             except PermissionDeniedError:
-                await self._end(visitor)
+                self.log_out(visitor)
                 msg = "This token belongs to nobody here, or not any more."
                 raise RefusedError("login", msg) from None
             finally:
                 if kept is None:
                     await client.close()
-        client = self._sessions.pop(visitor) if visitor in self._sessions else self._client(visitor)
-        self._sessions[visitor] = client
-        if len(self._sessions) > SESSIONS_MAX:
-            await self._end(next(iter(self._sessions)))
-        return Session(client, user)
+        return Session(self._sessions.use(visitor), user)
 
-    async def _end(self, visitor: Visitor) -> None:
-        if (client := self._sessions.pop(visitor, None)) is not None:
-            await client.close()
+    def log_out(self, visitor: Visitor) -> None:
+        """See `Source`."""
+        self._sessions.end(visitor)
 
     async def readable(self, session: Session, family: str | None) -> list[Span]:
         """Those of the user's grants. Without any, all keys: then the node says why it refuses them."""
@@ -170,5 +166,4 @@ class NodeSource:
 
     async def close(self) -> None:
         """See `Source`."""
-        for visitor in list(self._sessions):
-            await self._end(visitor)
+        await self._sessions.close()

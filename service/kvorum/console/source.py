@@ -83,6 +83,9 @@ class Source(Protocol):
     async def session(self, visitor: Visitor) -> Session:
         """The client that has the visitor's rights."""
 
+    def log_out(self, visitor: Visitor) -> None:
+        """End the visitor's session."""
+
     async def readable(self, session: Session, family: str | None) -> list[Span]:
         """Where to look for keys, in order: a range that is not wholly allowed is refused as a whole."""
 

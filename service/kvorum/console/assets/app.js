@@ -52,7 +52,11 @@ function open(reason) {
   const [, title, section, make] = VIEWS.find((view) => view[0] === name) ?? VIEWS[0];
   leaving.abort();
   leaving = new AbortController();
-  const view = reason ? { draw: () => loginForm(reason) } : make(Object.fromEntries(new URLSearchParams(query)), leaving.signal);
+  const fields = Object.fromEntries(new URLSearchParams(query));
+  const view = reason ? { draw: () => loginForm(reason) } : make(fields, leaving.signal);
+  const folder = name === "dead-letters" ? fields.queue : (fields.app ?? fields.folder);
+  // Top would list that check as load, and loads all of its data again and again anyway.
+  if (view.main && name !== "top") reopenOnOtherRights({ key: fields.key, family: fields.family, folder }, leaving.signal);
   shown = Object.assign(view, { section, title }); // not a copy: `main` may be a getter
   state.dialog = null;
   loginError = "";
@@ -60,8 +64,21 @@ function open(reason) {
   state.draw();
 }
 
+/** What a view has loaded must not outlast the permission to read it; and a permission that returns must count. */
+function reopenOnOtherRights(which, signal) {
+  let known;
+  const rights = resource(() => ask("readable", which));
+  repeat(signal, 2, async () => {
+    await rights.load();
+    if (signal.aborted || (rights.error && rights.isPassing())) return;
+    const now = rights.error?.code ?? rights.data.mark;
+    if ((known ??= now) !== now) open();
+  });
+}
+
 /** Go on with another token, or none. Everything that was loaded is of the former login, and is dropped. */
 function begin(token) {
+  if (state.token && state.token !== token) ask("log-out").catch(() => null);
   setToken(token);
   login.abort();
   login = new AbortController();

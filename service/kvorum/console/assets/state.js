@@ -85,9 +85,10 @@ export async function repeat(signal, pauseS, step) {
   }
 }
 
+/** It goes on through an outage, and while a permission is missing. */
 export function poll(signal, pauseS, load) {
   const found = resource(load);
-  repeat(signal, pauseS, () => found.load().then(found.isPassing));
+  repeat(signal, pauseS, () => found.load().then(() => found.isPassing() || found.error.code === "denied"));
   return found;
 }
 

@@ -1,13 +1,17 @@
 """Searches, lines at locks, and a login that ends, in Chromium."""
 
 import asyncio
+import re
+import sys
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 
 import pytest
 
 import kvorum
 from kvorum.console.coordination import PLACES_MAX
 from kvorum.console.search import SEARCHED_KEYS
+from kvorum.testing import Process, wait_for
 from kvorum_client.database.locks.aio import LOCK, SEMAPHORE
 from kvorum_client.database.locks.place import LOCKS
 from kvorum_client.subspace import Subspace
@@ -87,22 +91,75 @@ def test_a_failed_job_is_listed_with_its_type_and_first_line(ops, root):
     queue = kvorum.Queue(root / "failed", "orders")
     queue.put(1)
     queue.fail(queue.take(60), ValueError("no street\nin order 1"), retry=False)
+    queue.put(2)
+    with pytest.raises(ExceptionGroup) as group:
+        raise ExceptionGroup("parcels", [KeyError("zip")])  # noqa: EM101
+    queue.fail(queue.take(60), group.value, retry=False)
     queue.close()
     ops.page.goto(f"{ops.address}#/dead-letters?queue={folder('failed', 'kvorum.queues', 'orders')}")
-    expect(ops.main.locator("summary")).to_have_text("ValueError: no street")
+    headlines = ["ValueError: no street", "ExceptionGroup: parcels (1 sub-exception) KeyError: 'zip'"]
+    expect(ops.main.locator("summary")).to_have_text(headlines)
+
+
+def command(nodes, *arguments):
+    done = harness.kvorum(*arguments, "--endpoints", nodes.leader().endpoint)
+    assert done.returncode == 0, done.stderr
+    return done.stdout.strip()
+
+
+@pytest.mark.extended
+def test_tabs_follow_the_grants(open_tab, nodes, root, logs, tmp_path):
+    """Also views that load once: in `kvorum console`, and in a node's console whose user keeps another grant."""
+    run = partial(command, nodes)
+    token = run("user", "add", "temp")
+    run("grant", "temp", "read", "shop")
+    run("grant", "temp", "read", "wages")
+    (root / "wages").set("salary", "confidential")
+    (tmp_path / "token").write_text(token)
+    url = f"{nodes.url}/wages?token_file={tmp_path}/token"
+    console = Process([sys.executable, "-m", "kvorum"], ["console", url, "--port", "0"], tmp_path / "console.out")
+    console.start()
+    try:
+        local = wait_for(lambda: re.search(r"(http://\S+) until", console.text), "address", [console])[1]
+        on_node = open_tab(f"http://{nodes.leader().http_endpoint}/console/#/keys?text=salary")
+        on_node.send_token(token)
+        tabs = {
+            on_node: "confidential",
+            open_tab(f"{local}#/keys?text=salary"): "confidential",
+            open_tab(f"{local}#/space"): "Keys and values",
+            open_tab(f"{local}#/key?key={key('wages', 'salary')}"): "confidential",
+        }
+
+        def all_show_their_data():
+            for tab, text in tabs.items():
+                tab.shows(text)
+
+        def none_shows_its_data():
+            for tab, text in tabs.items():
+                expect(tab.page.locator("body")).not_to_contain_text(text)
+
+        all_show_their_data()
+        [*tabs][-1].page.get_by_title("Show all of it").click()
+        run("revoke", "temp", "read", "wages")
+        none_shows_its_data()
+        run("grant", "temp", "read", "wages")
+        all_show_their_data()
+        cluster = open_tab(local)
+        cluster.shows("Commits")
+        tabs[cluster] = "Commits"
+        run("user", "remove", "temp")
+        none_shows_its_data()
+        for tab in tabs:
+            tab.page.close()
+    finally:
+        console.stop(60)
 
 
 @pytest.mark.extended
 def test_tabs_of_a_removed_user_show_the_login_form_alone(open_tab, nodes, root, logs):
     """Also views that ask for nothing more, or need no login; a dialog goes too. The next user gets the same view."""
-
-    def command(*arguments):
-        done = harness.kvorum(*arguments, "--endpoints", nodes.leader().endpoint)
-        assert done.returncode == 0, done.stderr
-        return done.stdout.strip()
-
-    token = command("user", "add", "mallory")
-    command("grant", "mallory", "read", "payroll")
+    token = command(nodes, "user", "add", "mallory")
+    command(nodes, "grant", "mallory", "read", "payroll")
     (root / "payroll").set("salary", "confidential")
     views = {
         "keys?text=salary": "confidential",
@@ -119,7 +176,7 @@ def test_tabs_of_a_removed_user_show_the_login_form_alone(open_tab, nodes, root,
     tabs[-1].page.get_by_title("Show all of it").click()
     expect(tabs[-1].dialog).to_contain_text("confidential")
 
-    command("user", "remove", "mallory")
+    command(nodes, "user", "remove", "mallory")
     for tab, text in zip(tabs, views.values(), strict=True):
         tab.shows("This token belongs to nobody")
         shown = tab.page.locator("body").text_content()

@@ -6,7 +6,7 @@ import threading
 import kvorum
 from tests.process.browser.tab import expect
 
-MARKUP = "<img src=x onerror=alert(1)>"
+MARKUP = "<img src=x onerror=alert(1)>" + "_without_any_break" * 10
 
 
 @contextlib.contextmanager
@@ -39,11 +39,12 @@ def conflicts(nodes, root):
 
 
 def test_administrator_sees_clients_keys_and_conflicts(ops, nodes, root):
-    """Markup in a key stays text."""
+    """Markup in a key stays text, and a long key leaves room for the other columns."""
     with conflicts(nodes, root):
         ops.follow("Top")
         expect(ops.row("shop · ").filter(has_text=MARKUP)).to_have_count(1)
         ops.inspect("top")
+        assert ops.cell(MARKUP, "Client").first.bounding_box()["width"] > 150
         ops.button("Conflicts").click()
         expect(ops.cell(MARKUP, "Mostly by")).to_contain_text("shop · ")
         expect(ops.rows).to_have_count(1)
@@ -51,8 +52,22 @@ def test_administrator_sees_clients_keys_and_conflicts(ops, nodes, root):
     expect(ops.main.locator("img")).to_have_count(0)
 
 
-def test_other_users_see_no_load(visitor):
-    """Keys are data."""
-    visitor.log_in("shop")
+def test_other_users_see_no_load_and_leave_no_connection(ops, open_tab):
+    """Keys are data. The calls of a console have its name, and a logout ends its clients before they are idle."""
+    visitor = open_tab(ops.address)
+    visitor.log_in("reader")
     visitor.follow("Top")
     visitor.shows("this is for administrators")
+    ops.follow("Top")
+    expect(ops.row("reader · kvorum console").first).to_be_visible()
+
+    with visitor.page.expect_response("**/api/log-out"):
+        visitor.button("Log out").click()
+
+    for _ in range(5):
+        with ops.page.expect_response("**/api/top") as answer:
+            pass
+        if "reader" not in (users := {row["user"] for row in answer.value.json()["clients"]}):
+            break
+    assert "reader" not in users
+    assert "ops" in users
