@@ -19,13 +19,16 @@ if TYPE_CHECKING:
     from kvorum.console.source import Span
 
 SEARCHED_KEYS: Final = 10_000
+_MARKS: Final = str.maketrans("", "", "'\"[]")
+"""What the page and the commands put around a name, beside spaces."""
 
 
 async def search(question: Question) -> dict[str, Any]:
     """The matches among the next `SEARCHED_KEYS` of a folder. The first request adds those that need no scan."""
     folder, text, start = question.folder(), question.text("text"), question.hex("from")
     version, spans = await question.version(), await question.spans(folder.span, question.family)
-    packed, paths = _packed(text), []
+    text = text.strip() or text
+    packed, above, paths = _packed(text), _name(tree.steps(folder.span[0], tree.Folder(b""))[:-1]), []
     if not start:
         paths += await _beginning(question, folder, spans, text, version)
         paths += await _spelled(question, folder, spans, packed, version)
@@ -38,7 +41,7 @@ async def search(question: Question) -> dict[str, Any]:
                 if searched == SEARCHED_KEYS or len(paths) == limit:
                     return {"rows": await rows(question, paths), "searched": searched, "next": each.hex()}
                 searched, position = searched + 1, each + b"\0"
-                if _matches(each, folder, text, packed) and (path := tree.path(each, folder)) not in paths:
+                if _matches(each, folder, above, text, packed) and (path := tree.path(each, folder)) not in paths:
                     paths.append(path)
     return {"rows": await rows(question, paths), "searched": searched, "next": None}
 
@@ -63,10 +66,21 @@ def _spans_of(packed: bytes, key: bytes) -> list[Span]:
     return [(start + packed, start + packed + BEHIND_ALL) for start in _starts(key)]
 
 
-def _matches(key: bytes, folder: tree.Folder, text: str, packed: bytes) -> bool:
+def _name(steps: Sequence[tree.Step]) -> str:
+    return "".join(step.name + "/" * (step.is_folder and step.type != "raw") for step in steps)
+
+
+def _bare(name: str) -> str:
+    return "/".join(map(str.strip, name.casefold().translate(_MARKS).split("/")))
+
+
+def _matches(key: bytes, folder: tree.Folder, above: str, text: str, packed: bytes) -> bool:
+    """The text may begin in the name of the folder, which is ``above``, but must reach into the key's own."""
     if packed and packed in key and any(begin <= key < end for begin, end in _spans_of(packed, key)):
         return True
-    return text.casefold() in "/".join(step.name.removesuffix("/") for step in tree.steps(key, folder)).casefold()
+    plain = _bare if _bare(text) else str.casefold
+    wanted, start = plain(text), plain(above)
+    return wanted in (start + plain(_name(tree.steps(key, folder))))[max(0, len(start) - len(wanted) + 1) :]
 
 
 async def _spelled(

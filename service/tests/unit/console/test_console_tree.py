@@ -117,6 +117,19 @@ async def test_search_is_bounded_and_goes_on(page, db, monkeypatch) -> None:
         assert names(await page.ask("search", folder=folder("s"), text=text)) == expected
 
 
+async def test_search_finds_a_key_by_the_name_that_is_shown(page, db) -> None:
+    """With its quotes or without, with spaces around, and with the open subspace before it."""
+    await db.set_many({("shop", "42", "end "): 1, ("shop", "a/", "b"): 1, ("shop", "it's"): 1})
+    await db.client.set(b"raw/dir/", b"1")
+    for text in ("\"42\"/'end '", "42/end ", "shop/42/end", " 42 / end", "[42]/end", " ('42', 'end ') "):
+        assert names(await page.ask("search", folder=folder("shop"), text=text)) == ["42/'end '"], text
+    for text, expected in (("a//b", ["a//b"]), ("IT'S ", ["it's"]), ('"', []), ("shop", []), ("shop/", [])):
+        assert names(await page.ask("search", folder=folder("shop"), text=text)) == expected, text
+    for place in ("", "r" + b"raw/".hex()):
+        found = await page.ask("search", folder=place, text="raw/dir/")
+        assert found["rows"][-1]["path"][-1]["key"] == b"raw/dir/".hex()
+
+
 async def test_count_stops_at_its_limit(page, db, monkeypatch) -> None:
     """And says so only if there are more."""
     monkeypatch.setattr(keys, "COUNTED_KEYS", 10)
