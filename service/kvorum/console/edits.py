@@ -26,27 +26,51 @@ async def _outside_tables(question: Question, span: Span, version: int | None = 
 
 
 async def _unchanged(question: Question, tr: Transaction) -> bytes | None:
-    """The key's value, which must be the one that the page has shown."""
+    """The key's value, which must be the one that the page has shown; with ``force``, any value will do."""
     await _outside_tables(question, alone(question.key()))
-    present = await tr.get(question.key(), family=question.family)
-    if values.tag_of(present) == question.get("tag", str):
+    is_forced = question.get("force", bool)
+    present = await (tr.snapshot if is_forced else tr).get(question.key(), family=question.family)
+    if values.tag_of(present) == question.get("tag", str) or (is_forced and present is not None):
         return present
     if present is None:
         raise RefusedError("conflict", GONE, value=None)
-    msg = "Somebody has changed this key meanwhile. Nothing was written."
+    msg = "This key has changed meanwhile. Nothing was written."
     raise RefusedError("conflict", msg, value=values.shown(present, question.cbor))
+
+
+async def _same_end(question: Question) -> dict[str, Any]:
+    """The options of a write that keeps a key's end. A forced one names it, because the key may expire unnoticed."""
+    if not question.get("force", bool):
+        return {"keep_ttl": True}
+    found, _ = await keys.with_end(question)
+    if not found.found or found.ttl_ms == 0:
+        raise RefusedError("conflict", GONE, value=None)
+    return {"lease": found.lease_id} if found.lease_id else {"ttl_s": keys.lifetime(found)["ttl_s"]}
+
+
+def _stays_readable(question: Question, present: bytes, value: bytes) -> None:
+    """What was typed over JSON or CBOR in another form must be that too, unless ``any_form`` is set."""
+    form = values.shown(present, question.cbor)["form"]
+    if form in {"json", "cbor"} and form != question.text("form") and not question.get("any_form", bool):
+        if (typed := values.shown(value, question.cbor))["form"] != form:
+            msg = f"This key holds {form.upper()}, and what you typed is no {form.upper()}. Nothing was written."
+            raise RefusedError("form", msg)
+        values.stored(form, typed["forms"][form], question.cbor)
 
 
 def _ttl_s(question: Question) -> float | None:
     return question.get("ttl_s", float) or None
 
 
-async def _replace(question: Question, value: bytes | None) -> dict[str, Any]:
+async def _replace(question: Question, value: bytes | None, *, is_typed: bool = False) -> dict[str, Any]:
     """Write a key; None writes its own bytes again. It keeps its TTL or lease, and a missing key gets the TTL asked."""
 
     async def write(tr: Transaction) -> None:
         if (present := await _unchanged(question, tr)) is not None:
-            tr.set(question.key(), present if value is None else value, family=question.family, keep_ttl=True)
+            new = present if value is None else value
+            if is_typed:
+                _stays_readable(question, present, new)
+            tr.set(question.key(), new, family=question.family, **await _same_end(question))
         elif value is not None:
             tr.set(question.key(), value, family=question.family, ttl_s=_ttl_s(question))
         else:
@@ -60,7 +84,8 @@ async def save(question: Question) -> dict[str, Any]:
     """Give a key what was typed. If nothing was, it keeps its bytes, such as the spaces in its JSON."""
     if question.get("untouched", bool):
         return await _replace(question, None)
-    return await _replace(question, values.stored(question.text("form"), question.text("text"), question.cbor))
+    value = values.stored(question.text("form"), question.text("text"), question.cbor)
+    return await _replace(question, value, is_typed=True)
 
 
 async def put_back(question: Question) -> dict[str, Any]:
@@ -91,10 +116,12 @@ async def expire(question: Question) -> dict[str, Any]:
             await _unchanged(question, tr)
         if not found.found:
             raise RefusedError("conflict", GONE)
+        if (found.lease_id or 0) != question.get("lease", int):
+            raise RefusedError("conflict", "This key's lease has changed meanwhile. Nothing was written.")
         first, last = question.get("ends_from", int), question.get("ends_until", int)
-        if (found.lease_id or 0) != question.get("lease", int) or end["ends_until"] < first or last < end["ends_from"]:
-            msg = "Somebody has changed this key's time to live or its lease meanwhile. Nothing was written."
-            raise RefusedError("conflict", msg)
+        if (end["ends_until"] < first or last < end["ends_from"]) and not question.get("force", bool):
+            msg = "This key's time to live has changed meanwhile. Nothing was written."
+            raise RefusedError("conflict", msg, value=values.shown(found.value, question.cbor))
         tr.expire(question.key(), _ttl_s(question), family=question.family)
 
     await question.client.run(write, attempts=5)

@@ -6,9 +6,12 @@ import asyncio
 import contextlib
 import math
 from collections import deque
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.console import tree, values
+from kvorum.console._sessions import starred
+from kvorum.console.difference import difference
 from kvorum.console.question import invalid
 from kvorum.core.limits import WATCH_RANGES_MAX
 from kvorum_client import ReadTimeoutError, TransactionTooOldError
@@ -99,7 +102,21 @@ async def earlier_values(question: Question) -> dict[str, Any]:
                     continue
                 is_complete, reach = start == oldest, reach * 8
     joins = is_complete and start == after > 0
+    _compare(question, found)
     return {"values": found[::-1][:VALUES_MAX], "complete": is_complete, "joins": joins, "watermark": watermark}
+
+
+def _compare(question: Question, events: list[dict[str, Any]]) -> None:
+    """In place of its bytes, a value gets what it has changed, and what the value before it had there."""
+    seen = [(event, values.shown(value, question.cbor)) for event in events if (value := event.pop("value", None))]
+    for (_, old), (event, new) in pairwise(seen):
+        was, now = (each["forms"][each["form"]] for each in (old, new))
+        if old["form"] == new["form"]:
+            event.update(differs=difference(now, was), was=difference(was, now))
+
+
+def _beginning(value: bytes | None) -> dict[str, bytes]:
+    return {"value": starred(value or b"")[: values.SHOWN_BYTES_MAX + 1]}
 
 
 async def _since(question: Question, key: bytes, start: int, until: int) -> list[dict[str, Any]]:
@@ -107,13 +124,13 @@ async def _since(question: Question, key: bytes, start: int, until: int) -> list
     found: deque[dict[str, Any]] = deque(maxlen=VALUES_MAX + 1)
     before = await question.inspector.value(key, start)
     if before is not None:
-        found.append({"version": start, "type": "before", **values.preview(before, question.cbor)})
+        found.append({"version": start, "type": "before", **values.preview(before, question.cbor)} | _beginning(before))
     while start < until:
         reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
         for event in reply.events:
             is_change = event.type == "set" or event.expired or (found and "size" in found[-1])
             if is_change and event.version <= until:  # a clear may have found nothing
-                found.append(_event(question, event))
+                found.append(_event(question, event) | _beginning(event.value))
         if reply.resume_version == start:
             await asyncio.sleep(0.05)  # this node is behind the one that named the version
         start = reply.resume_version

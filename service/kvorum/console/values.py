@@ -7,6 +7,7 @@ import hashlib
 import json
 import pickletools
 import re
+from collections import Counter
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -14,7 +15,8 @@ from kvorum.console._sessions import starred
 from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
 from kvorum_client._api.notation import jsonable
-from kvorum_idl.values import as_counter, is_counter
+from kvorum_client.database.values.codecs import CODECS
+from kvorum_idl.values import is_counter
 
 if TYPE_CHECKING:
     from kvorum_client.database import Codec
@@ -128,6 +130,13 @@ def shown(original: bytes, cbor: Codec | None = None) -> dict[str, Any]:
     return found
 
 
+def _distinct(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    if len(fields := dict(pairs)) < len(pairs):
+        ((name, _),) = Counter(name for name, _ in pairs).most_common(1)
+        invalid(f"An object has the name {name!r} more than once, and programs would read only its last value.")
+    return fields
+
+
 def stored(form: str, text: str, cbor: Codec | None = None) -> bytes:
     """The bytes of what somebody typed; JSON and CBOR, which is typed as JSON, as `kvorum.connect` stores them."""
     if form == "text":
@@ -145,9 +154,10 @@ def stored(form: str, text: str, cbor: Codec | None = None) -> bytes:
     compact = _STRING_OR_SPACE.sub(r"\1", text)
     if compact == "null":
         invalid("null cannot be stored, because programs read a missing key as that. Delete the key instead.")
-    if form == "cbor" and cbor is not None:
-        try:
-            return cbor.encode(json.loads(compact))
-        except (TypeError, ValueError) as problem:
-            invalid(f"This cannot be stored as CBOR: {problem}.")
-    return (as_counter(int(compact)) if _INTEGER.fullmatch(compact) else None) or compact.encode()
+    try:
+        as_program = CODECS["json"].encode(read := json.loads(compact, object_pairs_hook=_distinct))
+        if form == "cbor" and cbor is not None:
+            return cbor.encode(read)
+    except (TypeError, ValueError, RecursionError) as problem:
+        invalid(f"A program could not store this as {form.upper()}: {problem}.")
+    return as_program if type(read) is int else compact.encode()

@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import { editorCard, openEditor } from "./editor.js";
 import { EVENT_TONES, breadcrumbs, tableNote } from "./keys.js";
-import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, link, loaded, names, preview, table } from "./parts.js";
+import { action, badge, banner, button, bytes, card, confirm, consent, duration, empty, heading, link, loaded, names, preview, table } from "./parts.js";
 import { ask, follow, notify, resource, state, warn, write } from "./state.js";
 import { fate, keeps, timeLeft, ttlFields, ttlOf } from "./ttl.js";
 import { FORMS, valueBox } from "./value.js";
@@ -75,6 +75,9 @@ function written(version) {
   return `${versions[place - 1]?.[0] - age < 3 * step ? "" : "over "}${duration(age)} ago`;
 }
 
+/** What a value has changed. The oldest one shows the fields that its successor has changed. */
+const differs = (values, place) => values[place].differs || values[place - 1]?.was;
+
 function historyCard(page, { value, history }) {
   if (!history) return card("History", null, h("p.muted.loading", "Loading…"));
   const { values, complete } = history;
@@ -87,7 +90,7 @@ function historyCard(page, { value, history }) {
       h("span.muted", event.type === "before" ? "–" : written(event.version)),
       event.size === undefined
         ? badge(EVENT_TONES[event.type], event.type)
-        : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
+        : button(preview({ ...event, preview: differs(values, place) || event.preview }), () => look(page, event), { class: "plain", title: "Show all of it" }),
       event.size !== undefined && (!place && value ? badge("info", "current") : action("Put this back", () => look(page, event))),
     ],
   });
@@ -98,16 +101,24 @@ function historyCard(page, { value, history }) {
       ? table(["Version.tight", "Written.tight", "Value.wide", "Actions.num.bare"], values.map(row))
       : empty("No earlier values", "The history has no earlier value of this key."),
     h("p.muted.foot",
+      values.some((event) => event.differs) && "A row of a long value shows what has changed; click it to see all. ",
       kept && `A replaced value is kept for ${duration(kept)} (mvcc.retention_seconds). `,
       isFull ? `The latest ${VALUES_SHOWN}.` : complete ? "The history has no older values." : "Older values were not searched. ",
       !isFull && !complete && !history.far && button("Look further back", further))));
 }
 
-/** What a dialog does: change the key, unless it differs from what is shown now. */
+/** What a dialog does: change the key, unless it differs from what is shown now. A key that never rests needs a consent. */
 function change(page, name, fields, done) {
   const { value } = page.key.data;
+  function offerForce(error) {
+    const more = error.value && h("div.stack.close", { key: error },
+      h("p", "At that moment, the key held:"), valueBox(error.value, error.value.form, "Present value"),
+      consent("Do it anyway, whatever the key holds by then", "force"));
+    throw { ...error, more };
+  }
   return async (typed) => {
-    await write(name, { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag }).finally(page.key.load);
+    const request = { ...page.which, ...fields, ...ttlOf(typed), tag: value?.tag, force: "force" in typed };
+    await write(name, request).catch(offerForce).finally(page.key.load);
     return done;
   };
 }

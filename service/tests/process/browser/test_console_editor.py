@@ -100,9 +100,9 @@ def test_no_click_alone_decides_a_conflict(ops, db, open_key):
 
     ops.shows("When you pressed Save, the key held:")
     db.set("k", "third")
-    ops.shows("changed this key again since you pressed Save")
+    ops.shows("has changed again since you pressed Save")
     db.delete("k")
-    ops.shows("Somebody has deleted this key")
+    ops.shows("This key was deleted")
 
 
 def test_a_dialog_that_opens_under_the_pointer_needs_a_consent(ops, db, open_key):
@@ -123,6 +123,58 @@ def test_a_dialog_that_opens_under_the_pointer_needs_a_consent(ops, db, open_key
     consent(ops).check()
     ops.button("Delete").click()
     ops.shows("The key was deleted.")
+
+
+def test_a_key_that_never_rests_is_reset_and_deleted_with_a_consent(ops, db, open_key):
+    """It counts on before each request, and keeps its TTL. One's own delete is blamed on nobody else."""
+    db.increment("k", ttl=9000)
+    open_key()
+    ops.page.route(re.compile("/api/(save|delete)$"), lambda route: (db.increment("k"), route.continue_()))
+    ops.edit("0")
+    refused(ops, ops.button("Save").click)
+    consent(ops).check()
+    ops.page.get_by_label("Also replace any later value").check()
+    ops.button("Save mine anyway").click()
+    ops.shows("Saved.")
+    assert db.get("k") == 0
+    assert 8000 < db.ttl("k") < 9200
+
+    ops.button("Edit").click()
+    ops.button("Delete key").click()
+    ops.button("Delete").click()
+    expect(ops.dialog.get_by_role("group", name="Present value")).to_have_text("1")
+    ops.button("Delete").click()
+    anyway = ops.page.get_by_label("Do it anyway")
+    expect(anyway).to_be_focused()
+    anyway.check()
+    ops.button("Delete").click()
+    expect(ops.main).to_contain_text("This key was deleted.")
+    assert db.get("k") is None
+
+
+def test_json_stays_readable_and_its_history_shows_what_differs(ops, db, open_key):
+    """Text replaces it only with a consent. The oldest value shows the field that its successor has changed."""
+    order = {"customer": "Ana", "note": "Ring twice. " * 20}
+    db.set("k", order | {"status": "open", "paid": 0})
+    open_key()
+    expect(ops.rows).to_have_count(1)
+    db.set("k", order | {"status": "sent", "paid": 0})
+    db.set("k", order | {"status": "delivered", "paid": 1250})
+    differences = ['"status":"delivered" "paid":1250', '"status":"sent"', '"status":"open"']
+    expect(ops.rows.locator(".preview")).to_have_text(differences)
+    assert ops.rows.locator(".preview").evaluate_all("(all) => all.every((it) => it.scrollWidth <= it.clientWidth)")
+
+    ops.button("Text").click()
+    ops.button("Edit").click()
+    for text, why in (("[1e999]", "could not store"), ('{"a":1,"a":2}', "more than once"), ("plain", "holds JSON")):
+        ops.field("Value").fill(text)
+        ops.button("Save").click()
+        ops.shows(why)
+    assert db.get("k")["paid"] == 1250
+    ops.page.get_by_label("Let me save any Text here").check()
+    ops.button("Save").click()
+    ops.shows("Saved.")
+    assert db.with_codec("bytes").get("k") == b"plain"
 
 
 def test_a_save_whose_answer_is_lost_is_not_blamed_on_somebody(ops, db, open_key):
@@ -193,11 +245,11 @@ def test_a_save_without_typing_is_a_write_or_a_conflict(ops, db, open_key):
     expect(ops.rows).to_have_count(2)
     assert raw.get("k") == b"[1,  2]"
 
-    for meanwhile, text in ((partial(db.set, "k", 3), "has changed"), (partial(db.delete, "k"), "has deleted")):
+    for meanwhile, text in ((partial(db.set, "k", 3), "has changed"), (partial(db.delete, "k"), "was deleted")):
         ops.button("Edit").click()
         meanwhile()
         refused(ops, ops.button("Save").click)
-        ops.shows(f"Somebody {text} this key")
+        ops.shows(f"This key {text}")
         consent(ops).check()
         ops.button("Save mine anyway").click()
         expect(ops.value).to_be_visible()
@@ -272,7 +324,7 @@ def test_a_ttl_replaces_only_a_lease_that_was_shown(ops, db, open_key):
 
     with db.lease(ttl=300) as lease:
         change(partial(db.set, "k", 1, lease=lease))
-        expect(ops.dialog).to_contain_text("or its lease meanwhile")
+        expect(ops.dialog).to_contain_text("lease has changed meanwhile")
         ops.page.keyboard.press("Escape")
         change(lambda: expect(ops.dialog).to_contain_text("The key will leave its lease"))
         ops.shows("Leasenone")

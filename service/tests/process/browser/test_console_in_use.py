@@ -71,6 +71,11 @@ def test_pages_and_search_reach_every_key(ops, root):
         ops.shows("Searched 121 keys")
         expect(ops.rows.locator(".names")).to_have_text(found)
         ops.inspect(f"search-{text}")
+    db.set(("tag", "7", "end "), 1)
+    for text, found in (("paged/tag/\"7\"/'end '", "tag/\"7\"/'end '"), ("needle/7 ", "tag/Needle/7")):
+        ops.page.get_by_role("searchbox").fill(text)
+        ops.button("Search").click()
+        expect(ops.rows.locator(".names")).to_have_text([found])
 
 
 def test_values_are_shown_with_their_lifetime_and_their_changes(ops, root):
@@ -180,7 +185,7 @@ def test_a_change_by_somebody_else_is_not_overwritten_unseen(ops, root):
     ops.allow_edits()
     ops.edit('"mine"')
     db.set("mode", "theirs")
-    ops.shows("Somebody has changed this key since you began")
+    ops.shows("This key has changed since you began")
     ops.button("Save").click()
     expect(ops.page.get_by_role("group", name="Their value")).to_have_text('"theirs"')
     assert db.get("mode") == "theirs"
@@ -382,7 +387,7 @@ def test_odd_names_and_values_stay_text_within_the_window(ops, root, name, monke
     ops.shows("Searched 1 key")
     ops.rows.get_by_role("link").click()
     ops.allow_edits()
-    stays_text("key", ops.main, 5)
+    stays_text("key", ops.main, 3 if name == LONG else 5)  # History shortens a long value
     ops.button("Put this back").click()
     stays_text("put-back", ops.dialog, 2)
     ops.page.keyboard.press("Escape")

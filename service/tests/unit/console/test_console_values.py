@@ -11,6 +11,8 @@ import pytest
 
 import kvorum
 from kvorum.console import history
+from kvorum.console.difference import difference
+from kvorum_client import Transaction
 from kvorum_client.tuples import pack
 from tests.process.console_page import folder, key, names
 from tests.unit.console.conftest import console
@@ -24,8 +26,8 @@ async def shown(page):
     return (await page.ask("key", key=KEY))["value"]
 
 
-async def save(page, text, form="json"):
-    return await page.answer("save", key=KEY, form=form, text=text, tag=(await shown(page) or {}).get("tag"))
+async def save(page, text, form="json", **more):
+    return await page.answer("save", key=KEY, form=form, text=text, tag=(await shown(page) or {}).get("tag"), **more)
 
 
 async def earlier(page):
@@ -54,6 +56,10 @@ async def test_typed_json_is_stored_as_a_program_would(page, db) -> None:
     assert await save(page, "\ufeff 41") == {}
     for text in ("", "null", "NaN", "{'a': 1}", "“a”", "1 2", "7" * 5000, "[" * 20_000, "\ud800"):
         assert (await save(page, text))["error"]["code"] == "invalid", text
+    for text in ("1e999", '{"a": [-1e999]}', '[{"a": 1, "b": 2, "\\u0061": 1}]', '["\\ud800"]'):
+        assert (await save(page, text))["error"]["code"] == "invalid", text
+    for text, form in (("41", "text"), ("plain", "text"), ("", "text"), ("ff", "hex")):
+        assert (await save(page, text, form))["error"]["code"] == "form", text
     assert await db.increment("k") == 42
 
 
@@ -82,6 +88,57 @@ async def test_edit_notices_another_one(page, db) -> None:
         refusal = (await page.answer(name, **edit, text="9"))["error"]
         assert (refusal["code"], refusal["value"]["forms"]["json"]) == ("conflict", str(codes.index(None) + 1))
     assert await db.get("k") == codes.index(None) + 1
+
+
+async def test_a_forced_edit_meets_no_conflict(page, db, monkeypatch) -> None:
+    """The key counts on between each read and its commit. It keeps its lease, and does not come back once gone."""
+
+    async def counting(self, *arguments, **options):
+        found = await read_key(self, *arguments, **options)
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(db.increment("k"), loop))
+        return found
+
+    read_key, loop = Transaction.read_key, asyncio.get_running_loop()
+    async with db.lease(ttl=60) as lease:
+        await db.set("k", 1, lease=lease)
+        edit = {"key": KEY, "force": True, "tag": "old", "version": (await page.ask("key", key=KEY))["version"]}
+        monkeypatch.setattr(Transaction, "read_key", counting)
+        for name, expected in (("save", "0"), ("put-back", "1")):
+            await page.ask(name, **edit, form="json", text="0")
+            seen = await page.ask("key", key=KEY)
+            assert (seen["value"]["forms"]["json"], seen["lease"]) == (expected, lease.id)
+        assert await page.code("expire", **edit, ttl_s=500) == "conflict"
+        await page.ask("expire", **edit, ttl_s=500, lease=lease.id)
+        await page.ask("expire", **edit, ttl_s=900)
+        await page.ask("save", **edit, form="json", text="0")
+        assert 800 < await db.ttl("k") < 1000
+        await page.ask("delete", **edit)
+    monkeypatch.setattr(Transaction, "read_key", read_key)
+    assert await page.code("save", **edit, form="json", text="0") == "conflict"
+    assert await db.get("k") is None
+
+
+@pytest.mark.parametrize(
+    ("text", "other", "expected"),
+    [
+        (
+            '"n":{"a":"x,y","b":9007199254740993}',
+            '"n":{"a":"x,z","b":9007199254740992}',
+            '"a":"x,y"\n"b":9007199254740993',
+        ),
+        ("[true,false]", "[false,true]", "true\nfalse"),
+        ("[1,2,2,3]", "[1,2,3]", "2"),
+        ('"a":1', '"a":1,"b":2', 'without "b":2'),
+        ("1,2,3,4,5", "6,7,8,9,0", "1\n2\n3\n4\n…"),
+        (f'"text":"{"x" * 200}new"', f'"text":"{"x" * 200}old"', f'"text":"xxxx…{"x" * 12}new"'),
+        ("one\ntwo", "one\nthree", "two"),
+        ("same", "same", ""),
+    ],
+)
+def test_the_difference_of_two_values(text, other, expected) -> None:
+    """Wherever it stands."""
+    start = '{"equal":"for more characters than a row has",'
+    assert difference(start + text, start + other) == expected
 
 
 @pytest.mark.slow
@@ -167,12 +224,12 @@ async def test_a_url_with_cbor_shows_and_stores_it(url, db) -> None:
             assert await save(page, json.dumps(each), "cbor") == {}
             value = await shown(page)
             assert (await program.get("k"), json.loads(value["forms"]["cbor"]), value["lossy"]) == (each, each, False)
-        for wrong in ("null", "[" * 200 + "]" * 200, '"\\ud800"', "{"):
+        for wrong in ("null", "1e999", '{"a":1,"a":2}', "[" * 200 + "]" * 200, '"\\ud800"', "{"):
             assert (await save(page, wrong, "cbor"))["error"]["code"] == "invalid"
 
         await db.set("k", {"of": "another program"})
         assert (await shown(page))["form"] == "json"
-        await save(page, "d81c81d81d00", "hex")  # a list that contains itself
+        await save(page, "d81c81d81d00", "hex", any_form=True)  # a list that contains itself
         assert (await shown(page))["form"] == "hex"
 
 
