@@ -82,6 +82,10 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
         ({"config": {"http": {"admin": False}}}, False),
         ({"extraEnv": [{"name": "KVORUM_HTTP__ADMIN", "value": "nobody"}]}, False),
         ({"extraEnv": [{"name": "KVORUM_TLS__CA_FILE", "value": "/etc/company/ca.crt"}]}, False),
+        ({"extraEnv": [{"name": "KVORUM_HTTP__ADMIN", "valueFrom": {"secretKeyRef": {"name": "ours"}}}]}, False),
+        ({"extraEnvFrom": [{"configMapRef": {"name": "ours"}}]}, False),
+        ({"access": {"users": {"kvorum-pods": {}}}}, False),
+        ({"access": {"users": {"kvorum-pods": None}}}, True),
         ({"tls": {"mode": "secret", "secretName": "ours"}}, False),
         ({"tls": {"mode": "cert-manager", "issuerRef": {"name": "shared"}}}, False),
     ],
@@ -93,8 +97,8 @@ def test_certificate_of_the_pods_is_an_administrators_only_with_a_ca_of_their_ow
     declared = tomllib.loads(made["ConfigMap", "data", "kvorum-access"]["data"]["access.toml"])["users"]
 
     assert ({"name": "tls", "mountPath": str(POD_FILES), "readOnly": True} in container["volumeMounts"]) is administer
-    assert [user["certificates"] for user in declared.values()] == [
-        ["kvorum-headless.data.svc.cluster.local"]
+    assert [name for user in declared.values() for name in user["certificates"]] == [
+        "kvorum-headless.data.svc.cluster.local"
     ] * administer
 
 

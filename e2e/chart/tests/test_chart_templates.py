@@ -486,6 +486,7 @@ def test_chart_extra_objects_are_rendered():
         ("terminationGracePeriodSeconds=30", "Use 120 or more"),
         ("scaling.useApi=false", "kvorum member remove ORDINAL"),
         ("http.admin=anyone", "may change the members and read all data (networkPolicy.httpFrom)"),
+        ("config.http.admin=anyone", "may change the members and read all data"),
         ("metrics.podMonitor.enabled=true", "networkPolicy.httpFrom"),
         ("resources.limits.cpu=1", "a throttled leader"),
         ("backup.schedule=@daily,backup.to=s3://b/k,backup.credentialsSecret=k,restore.from=s3://b/k/", "For a drill"),

@@ -9,8 +9,7 @@ localOnly does not follow networkPolicy.clientFrom: the client port may be guard
 
 {{/* Who sees data: users, anyone or nobody. */}}
 {{- define "kvorum.console.keys" -}}
-{{- $admin := dig "http" "admin" .Values.http.admin (.Values.config | default dict) | toString | lower -}}
-{{- has $admin (list "nobody" "false") | ternary "nobody" (include "kvorum.console.settings" . | fromYaml).keys | lower -}}
+{{- eq (include "kvorum.access.httpAdmin" .) "nobody" | ternary "nobody" (include "kvorum.console.settings" . | fromYaml).keys | lower -}}
 {{- end -}}
 
 {{/* How to open it, and how to see data in it. e2e/tests/test_console_from_the_image.py runs these commands. */}}

@@ -8,20 +8,33 @@
 {{/* The audience that the nodes demand of a ServiceAccount's token. */}}
 {{- define "kvorum.access.audience" -}}{{ dig "discovery" "audience" "kvorum" (.Values.config | default dict) }}{{- end -}}
 
+{{/* The nodes' http.admin: local, anyone or nobody. Empty if extraEnv takes it from a Secret or a ConfigMap. */}}
+{{- define "kvorum.access.httpAdmin" -}}
+{{- $admin := dig "http" "admin" .Values.http.admin (.Values.config | default dict) -}}
+{{- range .Values.extraEnv -}}
+{{- if eq (upper .name) "KVORUM_HTTP__ADMIN" }}{{ $admin = dig "value" "" . }}{{ end -}}
+{{- end -}}
+{{- $admin = toString $admin | lower -}}
+{{- if has $admin (list "true" "t" "yes" "y" "on" "1") }}local
+{{- else if has $admin (list "false" "f" "no" "n" "off" "0") }}nobody
+{{- else }}{{ $admin }}{{ end -}}
+{{- end -}}
+
 {{/*
 Not empty if commands in the pods are administrators, by the nodes' certificate. They could make themselves one anyway,
 unless http.admin is nobody. Any CA but the cluster's own might sign the same name for somebody else.
+extraEnvFrom may hold either setting, unseen. A user of the same name in access.users replaces the chart's.
 */}}
 {{- define "kvorum.access.podsAdminister" -}}
 {{- $config := .Values.config | default dict -}}
 {{- $ownCa := or (eq .Values.tls.mode "generated") (and (eq .Values.tls.mode "cert-manager") (not .Values.tls.issuerRef)) -}}
 {{- $otherFiles := compact (values (pick ($config.tls | default dict) "ca_file" "cert_file")) -}}
-{{- $admin := dig "http" "admin" .Values.http.admin $config -}}
 {{- range .Values.extraEnv -}}
-{{- if eq (upper .name) "KVORUM_HTTP__ADMIN" }}{{ $admin = .value }}{{ end -}}
 {{- if has (upper .name) (list "KVORUM_TLS__CA_FILE" "KVORUM_TLS__CERT_FILE") }}{{ $otherFiles = true }}{{ end -}}
 {{- end -}}
-{{- if and .Values.closed $ownCa (not $otherFiles) (has (toString $admin | lower) (list "local" "anyone" "true")) }}true{{ end -}}
+{{- $allowed := has (include "kvorum.access.httpAdmin" .) (list "local" "anyone") -}}
+{{- $replaced := kindIs "map" (get (.Values.access.users | default dict) (printf "%s-pods" (include "kvorum.fullname" .))) -}}
+{{- if and .Values.closed $ownCa $allowed (not (or $otherFiles .Values.extraEnvFrom $replaced)) }}true{{ end -}}
 {{- end -}}
 
 {{/* The declared users by name, with those of the backups and of the pods. */}}
@@ -45,9 +58,6 @@ unless http.admin is nobody. Any CA but the cluster's own might sign the same na
 {{- end -}}
 {{- if include "kvorum.access.podsAdminister" . -}}
 {{- $pods := printf "%s-pods" (include "kvorum.fullname" .) -}}
-{{- if hasKey $users $pods -}}
-{{- fail (printf "access.users.%s: the chart declares this user for commands in its pods; choose another name" $pods) -}}
-{{- end -}}
 {{- $certificate := printf "%s.%s.svc.%s" (include "kvorum.headless" .) .Release.Namespace .Values.clusterDomain -}}
 {{- $_ := set $users $pods (dict "certificates" (list $certificate) "grants" (list (dict "rights" (list "admin")))) -}}
 {{- end -}}

@@ -227,11 +227,12 @@ spec:
 {{- if and $backup.to (not (or $backup.credentialsSecret $backup.cloudCredentials)) }}
 {{- fail "backup.to needs the keys of the object store: set backup.credentialsSecret, or backup.cloudCredentials=true" }}
 {{- end }}
-{{- if eq (toString .Values.http.admin) "nobody" }}
+{{- $admin := include "kvorum.access.httpAdmin" . }}
+{{- if eq $admin "nobody" }}
 {{- fail (printf "%s cannot work with http.admin=nobody, which refuses all snapshots" $enabled) }}
 {{- end }}
 {{- $known := and $encrypted .Values.scaling.useApi }}
-{{- if and (not $known) (or .Values.closed (ne (toString .Values.http.admin) "anyone")) }}
+{{- if and (not $known) (or .Values.closed (eq $admin "local")) }}
 {{- fail (printf "%s: the pod shows the token of its ServiceAccount, which needs TLS (tls.mode) and scaling.useApi=true. Without them, set closed=false and http.admin=anyone" $enabled) }}
 {{- end }}
 ---
