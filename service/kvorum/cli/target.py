@@ -164,14 +164,15 @@ def _tls(address: Address, flags: dict[str, Any]) -> Tls | None:
     files = tls_of_environment()
     trusted = files if flags.get("ca_file") or address.tls.ca_file is None else address.tls
     own = files if flags.get("cert_file") or address.tls.cert_file is None else address.tls
-    return _with_certificate_of_pod(Tls(trusted.ca_file, own.cert_file, own.key_file))
+    tls = Tls(trusted.ca_file, own.cert_file, own.key_file)
+    return tls if address.token_file else _with_certificate_of_pod(tls)
 
 
 def _tls_without_url(context: typer.Context) -> Tls | None:
     """Only a CA turns TLS on. A command that seems to lack it by mistake does not connect in plain text."""
     files = tls_of_environment()
     if not files.cert_file and _asks_own_node(context) and (pod := _tls_of_pod()):
-        return pod
+        return _with_certificate_of_pod(Tls(pod.ca_file))
     if files.ca_file:
         return files
     if "endpoints" in context.params:
@@ -188,9 +189,13 @@ def _asks_own_node(context: typer.Context) -> bool:
 
 
 def _with_certificate_of_pod(tls: Tls) -> Tls:
-    """Only for the pod's own CA: another cluster would refuse the certificate."""
+    """
+    Only for the pod's own CA: another cluster would refuse the certificate.
+
+    Never beside a token: if that is invalid, a node goes by the certificate.
+    """
     pod = _tls_of_pod()
-    return pod if pod and tls == Tls(pod.ca_file) else tls
+    return pod if pod and tls == Tls(pod.ca_file) and Token.of_environment() is None else tls
 
 
 def _tls_of_pod() -> Tls | None:

@@ -35,15 +35,39 @@ def _defaults(words, node):
     return {words[0]: defaults | dict.fromkeys(words[1:2], defaults)}
 
 
-@pytest.mark.slow
-async def test_commands_for_a_pod_need_no_token(make_cluster, tmp_path, monkeypatch):
-    """All of the runbooks and the ways out. Other refusals are right: there is one node, and it has no data."""
+@pytest.fixture
+async def pod(make_cluster, tmp_path, monkeypatch):
+    """A node whose certificate is an administrator's, and a URL for commands in its pod."""
     authority = Authority(tmp_path / "pod")
     _, node = await started(make_cluster, authority.settings("localhost", "127.0.0.1", "pods"))
     for words in ("user add kvorum-pods --certificate pods", "grant kvorum-pods admin", "access close"):
         await command(node, *words.split())
     monkeypatch.setattr(target, "POD_FILES", authority.folder)
-    advised = for_a_pod(f"kvorums://{node.endpoint}/shop?ca_file={authority.file}")
+    return node, f"kvorums://{node.endpoint}/shop?ca_file={authority.file}"
+
+
+@pytest.mark.slow
+async def test_invalid_token_makes_no_administrator_in_a_pod(pod, tmp_path):
+    node, url = pod
+    (file := tmp_path / "token").write_text("t" * 32)
+
+    async def get(*options, **variables):
+        words = ["get", "key", *options]
+        return await asyncio.to_thread(
+            CliRunner().invoke, app, words, env=variables, default_map=_defaults(words, node)
+        )
+
+    assert "no such key" in (await get()).stderr
+    assert "UNAUTHENTICATED" in (await get(KVORUM_TOKEN_FILE=str(file))).stderr
+    assert "UNAUTHENTICATED" in (await get("--url", url, KVORUM_TOKEN=file.read_text())).stderr
+    assert "UNAUTHENTICATED" in (await get("--url", f"{url}&token_file={file}")).stderr
+
+
+@pytest.mark.slow
+async def test_commands_for_a_pod_need_no_token(pod):
+    """All of the runbooks and the ways out. Other refusals are right: there is one node, and it has no data."""
+    node, url = pod
+    advised = for_a_pod(url)
 
     async def complaint(*words):
         done = await asyncio.to_thread(CliRunner().invoke, app, words, default_map=_defaults(words, node))
