@@ -309,6 +309,8 @@ class Import:
             following = next(commits, None)
             while following is not None:
                 writes, characters = following
+                if size is None:  # without an export's first line, a pipe's TTLs are as old as their lines
+                    self._starts.pop(None, None)
                 with contextlib.ExitStack() as under_way:
                     if writes and size is None:  # a pipe may stall, and a failed commit must end the import at once
                         runner.run(self._commit_in_time(db, writes))

@@ -1,6 +1,7 @@
 """Keys that had one end keep it, however far apart an import commits them."""
 
 import json
+import subprocess
 import time
 from types import SimpleNamespace
 
@@ -25,7 +26,7 @@ def ends(monkeypatch, tmp_path):
     monkeypatch.setattr(imports, "time", SimpleNamespace(time=lambda: clock[0]))
     monkeypatch.setattr("kvorum.export.batches.COMMIT_KEYS", 1)
 
-    def imported(first, options, delays_s):
+    def imported(first, options, delays_s, *, piped=False):
         began, delays = clock[0], iter(delays_s)
 
         async def late(self):
@@ -39,7 +40,9 @@ def ends(monkeypatch, tmp_path):
         file.write_text(
             "".join(f"{json.dumps(line)}\n" for line in ([first, *lines, {"kvorum_end": 3}] if first else lines))
         )
-        done = CliRunner().invoke(app, ["import", str(file), "--url", f"file:{tmp_path}/db", *options])
+        with subprocess.Popen(["cat", file], stdout=subprocess.PIPE) as cat:
+            source = f"/dev/fd/{cat.stdout.fileno()}" if piped else str(file)
+            done = CliRunner().invoke(app, ["import", source, "--url", f"file:{tmp_path}/db", *options])
         assert done.stdout == "imported 3 keys\n", done.stderr
         return [*found.values()]
 
@@ -60,3 +63,10 @@ def test_all_ttls_count_from_one_moment(ends, first, options):
 def test_commit_that_waits_for_a_failover_ends_with_the_others(ends):
     """The second commit arrives after 20 seconds."""
     assert ends(OLD, ["--keep-expired"], [0, 20]) == pytest.approx([TTL_S] * 3, abs=0.01)
+
+
+@pytest.mark.parametrize(("first", "later_s"), [(None, [0, 0.5, 1]), (OLD, [0, 0, 0])], ids=["own lines", "an export"])
+def test_only_own_lines_of_a_pipe_count_from_their_arrival(ends, first, later_s):
+    """Their writer may run for longer than any of their TTLs."""
+    found = ends(first, ["--keep-expired"], [0.5] * 3, piped=True)
+    assert found == pytest.approx([TTL_S + 0.5 + each for each in later_s], abs=0.01)
