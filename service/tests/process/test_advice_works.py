@@ -48,6 +48,7 @@ async def pod(make_cluster, tmp_path, monkeypatch):
 
 @pytest.mark.slow
 async def test_invalid_token_makes_no_administrator_in_a_pod(pod, tmp_path):
+    """A node would go by the certificate, so the command shows none."""
     node, url = pod
     (file := tmp_path / "token").write_text("t" * 32)
 
