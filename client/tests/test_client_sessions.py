@@ -95,7 +95,7 @@ async def test_write_nobody_answers_is_asked_elsewhere(nodes):
 
 @pytest.mark.parametrize("code", ["UNAVAILABLE", "QUOTA_EXCEEDED", "INVALID_ARGUMENT"])
 async def test_refusal_of_a_later_attempt_leaves_the_outcome_unknown(nodes, client, drop, code):
-    """It speaks of that attempt alone; nodes up to 0.5.0 say INVALID_ARGUMENT of a forgotten outcome."""
+    """It speaks of that attempt alone."""
     for node in nodes:
         node.on("setKey", [drop(), refused(code)])
 
@@ -113,19 +113,6 @@ async def test_forgotten_outcome_is_unknown_and_ends_the_retries(nodes, client, 
         await client.set(b"k", b"v")
 
     assert lost + 1 == len(identities(nodes, "setKey"))
-
-
-async def test_forgotten_write_does_not_hold_up_later_writes(nodes, client):
-    """During an upgrade, an empty commit stands in for the fence, and gets the same answer as the write."""
-    for node in nodes:
-        node.on("deleteKey", refused("OUTCOME_FORGOTTEN"))
-        node.on("atomicCommit", refused("OUTCOME_FORGOTTEN"))
-    with pytest.raises(OutcomeUnknownError):
-        await client.delete(b"k")
-
-    await client.set(b"k", b"v")
-
-    assert identities(nodes, "deleteKey") == identities(nodes, "atomicCommit")
 
 
 async def test_refusal_of_the_only_attempt_is_what_it_says(nodes, client):

@@ -76,7 +76,7 @@ class Past:
                 raise
             if not page.key_values:
                 return
-            ttls = await self._ttls_of(page)
+            ttls = {page.key_values[each.index][0]: _ttl_s(each) for each in page.lifetimes}
             if unknown := [key for key, ttl_s in ttls.items() if ttl_s == UNKNOWN]:
                 ttls |= await self._ttls_now(unknown)
             self.unknown += sum(ttl_s == UNKNOWN for ttl_s in ttls.values())
@@ -121,12 +121,6 @@ class Past:
     async def _look_up(self, keys: list[bytes], **when: object) -> Any:
         fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}
         return await self._call("getMany", fields | when)
-
-    async def _ttls_of(self, page: Any) -> dict[bytes, float | None]:
-        """Keys without a lease or a time to live may be missing."""
-        if page.lifetimes is None:  # from a node of 0.12
-            return await self._ttls_then([key for key, _ in page.key_values])
-        return {page.key_values[each.index][0]: _ttl_s(each) for each in page.lifetimes}
 
     async def _ttls_then(self, keys: list[bytes]) -> dict[bytes, float | None]:
         reply = await self._look_up(keys, read_version=self._version)

@@ -280,7 +280,7 @@ class Caller:
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
         self._throttle = Throttle(self.random, self.nodes.note_busy)
-        self.fence = Fence(self._write_unseen, self.nodes, self._fault, Throttle(self.random, self.nodes.note_busy))
+        self.fence = Fence(self._write_unseen, self.nodes, self._fault)
         self._waiting = None if self._on_wait is None else Waiting(self.nodes.look, self._on_wait)
 
     @property

@@ -8,14 +8,12 @@ has the cluster use up the identity of that write. The log refuses whichever of 
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from operator import methodcaller
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base import times
 from kvorum_client._base.retry import Deadline
 from kvorum_client._calls.refusals import CODES, retold
-from kvorum_client._calls.sessions import OPEN_MAX
 from kvorum_client._calls.starts import LOCAL_LEVELS
 from kvorum_client.errors import (
     ClientClosedError,
@@ -29,14 +27,10 @@ from kvorum_idl.values import FENCED_MAX
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kvorum_client._calls.throttle import Throttle
     from kvorum_client._monitor.leader import LeaderTracker
 
 type Identity = tuple[bytes, int]
 """The client id and the request id of a write."""
-
-FENCES: Final = 9
-"""The cluster version from which one request excludes many writes."""
 
 FENCE_S: Final = times.DEAD_LINK_S + times.HANDSHAKE_LIMIT_S
 """The least time that a fence has. It outlasts the calls that wait for it, or hasty ones would never get past it."""
@@ -64,22 +58,17 @@ class Fence:
         write: Callable[[str, dict[str, object], Deadline], Awaitable[Any]],
         nodes: LeaderTracker,
         fault: Callable[[Deadline], str | None],
-        throttle: Throttle,
     ) -> None:
         """``write`` makes a call that may be repeated; ``fault`` says what was wrong with the cluster during a call."""
         self._write = write
         self._nodes = nodes
         self._fault = fault
-        self._throttle = throttle
-        """Its own, because writes that have their turn in the client's throttle wait for the fence."""
         self.abandoned: dict[Identity, None] = {}
         """Writes that may still take effect, oldest first. Any thread may add to them."""
         self.writers: dict[asyncio.Task[Any], Identity] = {}
         """The tasks whose writes are on their way."""
         self._under_way: asyncio.Task[KvorumError | None] | None = None
         self._ends_at = 0.0
-        self._spent: set[Identity] = set()
-        """Those that are decided, but stand behind one that is not. A call only looks whether the newest is gone."""
 
     def may_miss_a_cancel(self) -> bool:
         """A task that was cancelled notes its write only in the next turn of the loop."""
@@ -133,12 +122,9 @@ class Fence:
     async def _exclude(self, deadline: Deadline) -> KvorumError | None:
         """Exclude the oldest writes. The error is returned, since nobody may wait for it any more."""
         identities = [*self.abandoned][:FENCED_MAX]
+        packed = b"".join(client_id + request_id.to_bytes(8, "big") for client_id, request_id in identities)
         try:
-            if (self._nodes.cluster_version or 0) >= FENCES:
-                packed = b"".join(client_id + request_id.to_bytes(8, "big") for client_id, request_id in identities)
-                await self._write("fence", {"identities": packed}, deadline)
-            else:
-                await self._use_up_each(identities, deadline)
+            await self._write("fence", {"identities": packed}, deadline)
         except KvorumError as problem:
             # Whoever may write nothing has nothing on its way, and must go on reading.
             if problem.code not in CODES or problem._passing:  # noqa: SLF001 - of this package
@@ -147,32 +133,8 @@ class Fence:
             self.abandoned.pop(identity, None)
         return None
 
-    async def _use_up_each(self, identities: list[Identity], deadline: Deadline) -> None:
-        """An older cluster has no fence, so each identity is spent on an empty commit. What is spent stays spent."""
-
-        async def use_up(client_id: bytes, request_id: int) -> None:
-            fields: dict[str, object] = {"read_version": 0, "operations": [], "read_conflict_keys": []}
-            fields |= {"client_id": client_id, "request_id": request_id}
-            write = partial(self._write, "atomicCommit", fields, deadline)
-            try:
-                await self._throttle.send(write, Deadline(deadline.remaining))
-            except KvorumError as problem:  # after a lost attempt it is an OutcomeUnknownError, with the same code
-                if problem.code not in {"INVALID_ARGUMENT", "OUTCOME_FORGOTTEN"}:  # the write is decided
-                    raise
-            self._spent.add((client_id, request_id))
-
-        for first in range(0, len(identities), OPEN_MAX):
-            some = identities[first : first + OPEN_MAX]
-            commits = (use_up(*each) for each in some if each not in self._spent)
-            for problem in filter(None, await asyncio.gather(*commits, return_exceptions=True)):
-                raise problem
-            for identity in some:
-                self.abandoned.pop(identity, None)
-            self._spent.clear()
-
     def abort(self) -> list[asyncio.Future[Any]]:
         """End the request under way; gives what is done when it is gone."""
-        self._throttle.end()
         return [self._under_way] if self._under_way is not None and self._under_way.cancel() else []
 
 

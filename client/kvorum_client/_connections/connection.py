@@ -181,7 +181,7 @@ class Connection(asyncio.Protocol):
         return greeting
 
     def tell_name(self) -> None:
-        """Call it after `greet`: at its limit of connections, a node answers no first call with unknown fields."""
+        """Call it after `greet`, which must be the first call."""
         if self.extra_info("socket") is not None:  # else the node runs in this process
             self._call_own(_STATUS, own_name())
 

@@ -30,7 +30,6 @@ def certificates(
     secret: Annotated[str, typer.Option("--secret", help="The Secret for the certificate.")],
     ca_secret: Annotated[str, typer.Option("--ca-secret", help="The Secret for the CA that signs the certificate.")],
     *,
-    # The chart sets the variable, because an image of 0.12.0 would refuse the option.
     in_use: Annotated[
         bool, typer.Option("--in-use", envvar="CA_IN_USE", help="Create no CA, even if both Secrets are missing.")
     ] = False,

@@ -60,11 +60,6 @@ def _callers(value: object) -> object:
     return ("local" if BOOLEANS[word] else "nobody") if word in BOOLEANS else word
 
 
-def _engine(value: object) -> object:
-    """Every engine is RocksDB, and files of 0.1 may say so."""
-    return DEFAULT_ENGINE if _lower(value) == "rocksdb" else _lower(value)
-
-
 def _hosts(value: object) -> object:
     """Accept one text for a list, and commas in a text."""
     texts = (value,) if isinstance(value, str) else value
@@ -101,7 +96,7 @@ class Database(Section):
     """Where data is stored."""
 
     base_path: Annotated[str, Field(pattern=r"^[^\x00]+$")] = "./data/kvorum"
-    engine: Annotated[EngineName, BeforeValidator(_engine)] = DEFAULT_ENGINE
+    engine: Annotated[EngineName, BeforeValidator(_lower)] = DEFAULT_ENGINE
     """The package through which this node uses RocksDB. To change it, the node must start with an empty directory."""
     reserve_bytes: Annotated[int, Field(ge=0, le=1024 * 1024 * _MIB)] = 64 * _MIB
     """With less free space than this (5 % on a small volume) the node gives up leadership and takes no writes. The

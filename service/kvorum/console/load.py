@@ -15,7 +15,6 @@ from kvorum.console._sessions import masked
 from kvorum_client import KvorumError, PermissionDeniedError
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._api.notation import show_key
-from kvorum_client.errors import NotOfferedError
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
@@ -36,7 +35,6 @@ KEYS_OF_CLIENT: Final = 3
 
 _RATES: Final = ("calls", "writes", "bytes_in", "bytes_out", "conflicts")
 _NO_COOKIE: Final = b"(hidden)\0"
-_OLD_NODE: Final = "it runs a release before 0.13.0, which does not measure"
 _LATE_NODE: Final = "it has begun to measure later than the other nodes"
 
 
@@ -81,9 +79,7 @@ async def ask(
         try:
             load = await Inspector(clients[endpoint]).load(look_id, prefix, TIMEOUT_S, is_last=is_last)
         except KvorumError as problem:
-            return Report(
-                endpoint, node_id, KvorumError(_OLD_NODE) if isinstance(problem, NotOfferedError) else problem
-            )
+            return Report(endpoint, node_id, problem)
         return Report(endpoint, node_id, load)
 
     try:

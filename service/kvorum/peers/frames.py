@@ -31,8 +31,6 @@ HANDSHAKE_HEADER: Final = struct.Struct(">8sBBHI")
 HANDSHAKE_HEADER_BYTES: Final = HANDSHAKE_HEADER.size
 HANDSHAKE_BODY_BYTES_MAX: Final = 4096
 """A greeting has about 100 bytes; anything much longer is not a greeting."""
-_FEATURES: Final = b"\x01"
-"""Ends a greeting. Without it, 0.12.0 forwards no request for the memory cache."""
 
 _GREETING: Final = struct.Struct(">16s16sIQHH")
 _STANDING: Final = struct.Struct(">QQQIIB")
@@ -160,7 +158,7 @@ def encode_greeting(greeting: Greeting) -> bytes:
     )
     algorithm = greeting.algorithm.encode()
     standing = _STANDING.pack(*greeting.position, greeting.process, greeting.applies, greeting.allows, len(algorithm))
-    return head + endpoint + version + standing + algorithm + _FEATURES
+    return head + endpoint + version + standing + algorithm
 
 
 def decode_greeting(body: bytes) -> Greeting:

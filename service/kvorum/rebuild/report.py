@@ -30,10 +30,6 @@ class Phase:
     RUNNING: Final = (CHECKING, COPYING)
 
 
-_UNTOLD: Final = {"applied_index": 0, "quorum": 0, "knows_dispute": False}
-"""The fields that 0.12.0 leaves out."""
-
-
 @dataclass(frozen=True, slots=True)
 class Report:
     """One node at one moment."""
@@ -58,13 +54,13 @@ class Report:
 
     def encode(self) -> bytes:
         """As JSON."""
-        return json.dumps(asdict(self) | {"differing": []}).encode()  # 0.12.0 requires that field
+        return json.dumps(asdict(self)).encode()
 
     @classmethod
     def decode(cls, data: bytes) -> Self:
         """Ignores the fields of later releases. Raises RemoteError if the data hold no report."""
         try:
-            found = _UNTOLD | json.loads(data)
+            found = json.loads(data)
             values = {each.name: found[each.name] for each in fields(cls)}
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             msg = f"the report on a rebuild does not parse: {error!r}"

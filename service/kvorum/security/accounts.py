@@ -24,11 +24,7 @@ LAST_BACKUP: Final = b"(last backup)"
 """Name of a record that is no account (`app.administration.last_backup`)."""
 
 DECLARED: Final = "(declared)"
-"""
-Among the roles of a user that a file declares. No account can have this name, so it gives no rights.
-
-It is no field of the record because release 0.2.0 refuses unknown fields, but ignores and keeps an unknown role.
-"""
+"""Among the roles of a user that a file declares. No account can have this name, so it gives no rights."""
 
 TOKEN_PREFIX: Final = "kvorum_"  # noqa: S105 - only the beginning
 """Lets people, and programs that search for leaked secrets, recognise a token."""

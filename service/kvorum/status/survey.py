@@ -96,9 +96,7 @@ class Survey:
         self.site = self._find_site(options or Options())
 
     def _find_site(self, options: Options) -> Site:
-        """The page of 0.12.0 names the pod, but not its namespace."""
-        pods = (page["kubernetes"] for page in self.pages if "pod" in page.get("kubernetes", {}))
-        pod = max(pods, key=lambda each: "namespace" in each, default=None) or {}
+        pod = next((page["kubernetes"] for page in self.pages if "pod" in page.get("kubernetes", {})), None) or {}
         seats = (seat for page in reversed(self.pages) for seat in page.get("members", ()))
         endpoints = {seat["node_id"]: seat["client_endpoint"] for seat in seats}
         return Site(endpoints, pod.get("pod", "").rpartition("-")[0], pod.get("namespace", ""), options)

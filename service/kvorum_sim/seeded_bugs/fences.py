@@ -51,13 +51,6 @@ BUGS: Final = (
         kinds=_KINDS,
     ),
     Bug(
-        "no fence on an older cluster",
-        0,
-        "Below the cluster version of fences the client excludes nothing.",
-        (Edit(f"{_FENCE}:Fence._exclude", (("await self._use_up_each(identities, deadline)", "pass"),)),),
-        tests=("process/test_late_writes.py::test_flood_of_cancelled_writes_takes_one_fence",),
-    ),
-    Bug(
         "fence ignored by the state machine",
         0,
         "A fence is acknowledged, and uses up no request id.",

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import math
 import signal
 import socket
 import threading
@@ -116,26 +115,16 @@ def today(tmp_path_factory):
 
 
 @pytest.fixture
-def without_fences(today, monkeypatch):
-    """The client sends no fence, as before it has learned the cluster version."""
-    monkeypatch.setattr(fence, "FENCES", math.inf)
-    return today
-
-
-@pytest.fixture
-def delay(request, monkeypatch):
-    """The only way to a node, by default to one of today."""
+def delay(today, monkeypatch):
+    """The only way to a node."""
     monkeypatch.setattr(LeaderTracker, "_learn", lambda nodes, endpoint: endpoint in nodes.pools)
-    with contextlib.closing(Delay(request.getfixturevalue(getattr(request, "param", "today")).port)) as proxy:
+    with contextlib.closing(Delay(today.port)) as proxy:
         yield proxy
 
 
 @pytest.fixture
 def url(delay, tmp_path):
     return f"kvorum://{delay.endpoint}/{tmp_path.name}"
-
-
-on_both = pytest.mark.parametrize("delay", ["today", "without_fences"], indirect=True)
 
 
 async def holds(delay, count, word=LATE):
@@ -182,7 +171,6 @@ WRITES = {
 
 
 @pytest.mark.extended(after=4)
-@on_both
 @pytest.mark.parametrize("write", WRITES)
 @pytest.mark.parametrize("is_first", [False, True])
 def test_interrupted_write_does_not_replace_a_later_one(delay, url, write, is_first):
@@ -217,7 +205,6 @@ async def test_cancelled_write_is_excluded_before_its_task_has_run_again(delay, 
         assert await db.get("state") == "new"
 
 
-@on_both
 async def test_read_after_a_timeout_tells_the_fate_of_the_write(delay):
     """Every attempt of the write is kept."""
     async with KvorumClient([delay.endpoint]) as client:
@@ -230,20 +217,13 @@ async def test_read_after_a_timeout_tells_the_fate_of_the_write(delay):
         assert await client.get(b"timeout") == b"first"
 
 
-@pytest.mark.parametrize(
-    ("delay", "request_name", "requests"),
-    [("today", FENCE, 1), ("without_fences", b"atomicCommit", 100)],
-    indirect=["delay"],
-    ids=["today", "without_fences"],
-)
-async def test_flood_of_cancelled_writes_takes_one_fence(delay, url, request_name, requests):
-    """Without fences, each of them takes an empty commit."""
+async def test_flood_of_cancelled_writes_takes_one_fence(delay, url):
+    """However many calls wait for it."""
     async with kvorum.connect_async(url) as db:
         await db.set("warm", 1)
         await give_up(delay, *(db.set(("k", number), LATE.decode()) for number in range(100)))
         await asyncio.gather(*(db.set(("k", number), "new") for number in range(50)))
-        assert delay.passed.count(request_name) >= requests
-        assert delay.passed.count(FENCE) <= 1
+        assert delay.passed.count(FENCE) == 1
         await asyncio.to_thread(delay.deliver)
         assert [value async for _, value in db.items("k")] == ["new"] * 50
 
@@ -299,24 +279,10 @@ async def test_call_outlasts_a_fence_that_fails(delay, monkeypatch):
         assert await patient == b"first"
 
 
-@pytest.mark.parametrize("delay", ["without_fences"], indirect=True)
-async def test_empty_commit_is_repeated_after_the_write_came_first(delay, url):
-    """Its first attempt is lost, and its second one is refused. That refusal decides the write too."""
-    async with kvorum.connect_async(f"{url}?timeout={PATIENCE_S}") as db:
-        await db.set("warm", 1)
-        await give_up(delay, db.set("state", LATE.decode()))
-        await asyncio.to_thread(delay.deliver)
-        delay.words, delay.hangs_up = [b"atomicCommit"], True
-        read = asyncio.create_task(db.get("state"))
-        await holds(delay, 1, b"atomicCommit")
-        delay.words = []
-        assert await read == LATE.decode()
-
-
 async def test_close_ends_a_call_that_waits_for_the_fence(delay):
     """The error must not invite a retry."""
     async with KvorumClient([delay.endpoint]) as client:
-        await client.set(b"closed", b"first")  # the client learns the cluster version
+        await client.set(b"closed", b"first")
         await give_up(delay, client.set(b"closed", LATE))
         delay.words.append(FENCE)
         read = asyncio.create_task(client.get(b"closed"))

@@ -27,7 +27,7 @@ AFTER_MAX: Final = 1000
 NEVER: Final = 32_503_680_000.0
 """The due time of a held job, which no worker of any release reaches."""
 LANE: Final = " (needs kvorum 0.5.0)"
-"""Ends the lane of a job that waits or expires. A worker of 0.4.0 finds no task of that name, and leaves the job."""
+"""Ends the lane of a job that waits or expires. The text is part of the stored format."""
 MARKS: Final = 32
 """Predecessors that one transaction depends on. With all of them it would lose against every claim and every end."""
 FOLLOWERS: Final = 200

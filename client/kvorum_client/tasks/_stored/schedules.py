@@ -28,7 +28,7 @@ RECHECK_S: Final = 120.0
 SKIPS_LATE: Final = 2
 """After so many skipped due times in a row, a schedule counts as late."""
 NEVER: Final = 4_102_444_800.0
-"""The year 2100. It is the ``since`` of a paused schedule, which holds back workers of 0.4.0 too."""
+"""The year 2100. It is the ``since`` of a paused schedule."""
 CALL_BYTES_MAX: Final = 8000
 """Of the arguments that are stored with a schedule."""
 SKEW_S: Final = 60.0

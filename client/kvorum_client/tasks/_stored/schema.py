@@ -170,11 +170,3 @@ class Keys:
     def pause_key(self, queue: str) -> bytes:
         """It stands first in line, so that a worker learns of it without another read."""
         return PAUSE.key(self.space, queue)
-
-    def key(self, *parts: Any) -> bytes:
-        """The bytes of any key, for programs that use `Tasks.store`. kvorum itself uses `Kind.key`."""
-        return self.space.pack(parts)
-
-    def parts(self, key: bytes) -> Any:
-        """The elements of any key, for programs that use `Tasks.store`. kvorum itself uses `parse`."""
-        return self.space.unpack(key)

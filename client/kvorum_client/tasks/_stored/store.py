@@ -344,7 +344,7 @@ class Store(schema.Keys):
         return info
 
     def set_progress(self, tr: Transaction, record: Record, stored: bytes) -> Record:
-        """A record with progress. Its key has a TTL, since workers of 0.4.0 would delete the job without it."""
+        """A record with progress. Its key has a TTL, which outlasts the job."""
         tr.set(
             schema.PARTS["progress"].key(self.space, record["id"]),
             stored,
@@ -622,7 +622,7 @@ def _worker_info(worker: str, stored: bytes, ttl: float | None) -> WorkerInfo:
 
 
 def schedule_info(name: str, stored: bytes) -> ScheduleInfo:
-    """A worker of 0.4.0 gives a paused schedule a next time."""
+    """A paused schedule has no next time, even if one is stored."""
     task, queue, when, last_at, next_at, job, paused, rule = fields(stored, (*ScheduleInfo._fields[1:-1], "rule"))
     is_paused, when = paused is not None, timeline.readable(when)
     return ScheduleInfo(name, task, queue, when, last_at, None if is_paused else next_at, job, is_paused, bool(rule))

@@ -27,8 +27,8 @@ class Survey:
     """
     Walks through the followers that `joins.review` has listed, a page at a time.
 
-    It asks for a review of a follower that has missed an end, as one by a worker of 0.4.0. It also deletes what a
-    follower has left that is done or gone. The older the youngest follower is, the rarer the rounds are.
+    It asks for a review of a follower that has missed an end. It also deletes what a follower has left that is done or
+    gone. The older the youngest follower is, the rarer the rounds are.
     """
 
     def __init__(self, store: Store) -> None:

@@ -86,8 +86,6 @@ _MAY_SERVE: Final = 2
 _LEAVING: Final = 4
 _DOUBTED: Final = 8
 _BACKLOG: Final = 16
-_TELLS_VITALS: Final = 128
-"""Always set: 0.12.0 asks only such peers for their vitals."""
 _SICKNESSES: Final = (None, *Sickness.ALL)
 _DAMAGED: Final = 8
 """A flag of VITALS. The frame names the sickness `store` beside it."""
@@ -330,7 +328,7 @@ def encode_report(report: Report) -> list[bytes]:
     flags = (_HAS_DATA if report.has_data else 0) | (_MAY_SERVE if report.may_serve else 0)
     flags |= (_LEAVING if report.leaving else 0) | (_DOUBTED if report.doubted else 0)
     flags |= _BACKLOG if report.has_backlog else 0
-    flags |= report.fullness << _FULLNESS_SHIFT | _TELLS_VITALS
+    flags |= report.fullness << _FULLNESS_SHIFT
     leader = -1 if report.leader is None else report.leader
     return [
         _REPORT.pack(

@@ -57,7 +57,7 @@ class Retries:
         calls = pipeline.running_calls() if pipeline.order in self._retried else []
         self.screen_anew()
         if pipeline.order == Order.WRITE:
-            # Safety: the writes may be in the log. Clients up to 0.5.0 follow only the hint of the next refusal.
+            # Safety: the writes may be in the log.
             refusal = refusal._replace(code=ErrorCode.TIMEOUT)
         elif calls:
             self.unscreened.clear()

@@ -11,7 +11,7 @@ from kvorum.security.accounts import Right
 from kvorum.statemachine.reads.ranges import RangeQuery, keys_of
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.points import check_family_exists, with_version
-from kvorum.thrift.adapter.validation import check_version, checked_family
+from kvorum.thrift.adapter.validation import check_cluster_version, check_version, checked_family
 from kvorum.thrift.faults import FaultTarget
 from kvorum.thrift.protocol.codec import payload
 from kvorum.thrift.protocol.replies import RANGE_TEMPLATES, encode_pairs
@@ -274,8 +274,7 @@ class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
         """Judge and ask routing."""
         check_version(request.read_version)
         self._judge(request, request.read_version)
-        # An older store lacks the index of leases.
-        self.with_lifetimes = request.with_lifetimes and self.connection.edge.state.cluster_version >= RESULTS
+        self.with_lifetimes = request.with_lifetimes
         if self.with_lifetimes and not 0 < self.query.limit <= GET_MANY_KEYS_MAX:
             self.query = self.query._replace(limit=GET_MANY_KEYS_MAX)
         self.ask_routing(version=self.version)
@@ -285,6 +284,8 @@ class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
         assert self.version is not None
         family = self.query.family
         check_family_exists(self.connection.edge.state.family_exists_at(family, self.version), family, self.version)
+        if self.with_lifetimes:  # reads don't wait for the rise, and an older store lacks the index of leases
+            check_cluster_version(self.connection.edge.state.cluster_version, RESULTS, "reading a time to live")
         super().read()
 
     def _answer_page(self, result: RangeResult) -> None:

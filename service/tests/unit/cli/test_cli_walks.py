@@ -17,7 +17,6 @@ from kvorum.cli.commands import app
 from kvorum.cli.imports import _meanwhile
 from kvorum.export import batches, lines
 from kvorum.thrift.adapter.batches import GetManyCall
-from kvorum.thrift.adapter.ranges import SnapshotRangeCall
 
 
 def run(*arguments):
@@ -31,12 +30,8 @@ def spy_on(monkeypatch, owner, name):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_old", [False, True])
-def test_export_asks_for_lifetimes_only_if_a_page_lacks_them(is_old, tmp_path, monkeypatch):
-    """A node of 0.12 skips the field that asks for them."""
-    if is_old:
-        real = SnapshotRangeCall.handle
-        monkeypatch.setattr(SnapshotRangeCall, "handle", lambda call, r: real(call, r._replace(with_lifetimes=None)))
+def test_export_gets_lifetimes_with_its_pages(tmp_path, monkeypatch):
+    """It asks for no key again."""
     url = f"file:{tmp_path}/db"
     with kvorum.connect(url) as db:
         db.set("lasting", 1)
@@ -44,7 +39,7 @@ def test_export_asks_for_lifetimes_only_if_a_page_lacks_them(is_old, tmp_path, m
         asked = spy_on(monkeypatch, GetManyCall, "handle")
         _, lasting, passing, _ = run("export", "--url", url).stdout.splitlines()
     assert (lasting, 0 < json.loads(passing)["ttl"] < 7200) == ('{"key":"lasting","value":1}', True)
-    assert len(asked) == is_old
+    assert asked == []
 
 
 @pytest.mark.slow

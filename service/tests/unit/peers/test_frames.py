@@ -28,7 +28,7 @@ def test_handshake_of_a_known_greeting_has_the_documented_bytes() -> None:
     """A hello is magic, version, kind, length, CRC, then the greeting field by field."""
     body = (
         b"C" * 16 + b"B" * 16 + b"\x00\x00\x00\x02" + bytes.fromhex("1122334455667788") + b"\x00\x12\x00\x05"
-        b"node-2.kvorum:90900.1.0" + bytes(24) + NEWEST.to_bytes(4, "big") * 2 + b"\x04raft\x01"
+        b"node-2.kvorum:90900.1.0" + bytes(24) + NEWEST.to_bytes(4, "big") * 2 + b"\x04raft"
     )
     head = b"\x8bkvpeer\n\x01\x00" + len(body).to_bytes(2, "big") + zlib.crc32(body).to_bytes(4, "big")
     assert head + body == frames.encode_handshake(HandshakeKind.HELLO, frames.encode_greeting(GREETING))

@@ -60,16 +60,9 @@ def test_full_node_discards_only_beside_a_quorum_that_holds_its_whole_log(change
     assert flaw in rules.flaw_of_discard([HOLDER, replace(HOLDER, **change)], 2, 7, 9)
 
 
-def test_report_of_the_previous_release_vouches_for_no_write():
-    """0.12.0 tells no applied index."""
-    told = json.loads(HOLDER.encode())
-    del told["applied_index"], told["quorum"], told["knows_dispute"]
-    assert Report.decode(json.dumps(told).encode()) == replace(HOLDER, applied_index=0)
-
-
-def test_report_has_the_field_that_the_previous_release_requires():
-    """Without it, a node of 0.12.0 could not rebuild from this leader."""
-    assert json.loads(Report().encode())["differing"] == []
+def test_report_may_have_fields_of_another_release():
+    """They are ignored."""
+    assert Report.decode(json.dumps(json.loads(HOLDER.encode()) | {"differing": []}).encode()) == HOLDER
 
 
 @pytest.mark.parametrize("fault", [Fault.CHECKSUM, Fault.READ])

@@ -148,7 +148,7 @@ def test_writes_result_and_new_jobs_are_one_commit(kvorum_tasks, app, echo):
         return None
 
     keys = app.connection.run(on_loop(commit_of_the_order()))
-    assert {app.store.key("job", job.id), app.store.key("job", echoed.id)} < keys
+    assert {app.store.space.pack(("job", each.id)) for each in (job, echoed)} < keys
 
 
 def test_task_that_cancels_its_transaction_is_done_without_writes(kvorum_tasks, app):

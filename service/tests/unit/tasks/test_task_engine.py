@@ -278,7 +278,7 @@ async def test_claim_or_end_whose_reply_is_lost_takes_effect_once(site, replies)
     await asyncio.sleep(1)
     before = await producer.db.client.get_read_version()
     handles = await producer.fill(range(2))
-    async with producer.db.client.watch(producer.app.store.key("job"), from_version=before) as watch:
+    async with producer.db.client.watch(producer.app.store.space.pack("job"), from_version=before) as watch:
         versions = set()
         while len(versions) < 1 + replies:  # the first is the producer's
             versions.add((await anext(watch)).version)
@@ -503,9 +503,9 @@ async def test_worker_puts_back_more_jobs_than_one_commit_moves(site, monkeypatc
     await asyncio.sleep(2)
     async with program.db.client.transaction() as tr:
         for key, value in backup:
-            if not key.startswith(program.app.store.key("worker")):  # it keeps its lease
+            if not key.startswith(program.app.store.space.pack("worker")):  # it keeps its lease
                 tr.set(key, value)
-        tr.set(program.app.store.key("worker", program.engine.id, "check"), b"true")
+        tr.set(program.app.store.space.pack(("worker", program.engine.id, "check")), b"true")
     await site.until(lambda: len(program.begun) == 60)
 
 

@@ -206,7 +206,7 @@ async def test_purge_at_the_quota_frees_copies_of_results_and_ends_followers_aft
     proposals.over_quota = False
     with pytest.raises(kvorum.JobFailedError, match="which is gone"):
         await last.aresult(60)
-    assert [store.parts(key)[1] for key in keys] == [last.id]
+    assert [store.space.unpack(key)[1] for key in keys] == [last.id]
 
 
 @pytest.mark.slow

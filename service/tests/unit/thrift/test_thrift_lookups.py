@@ -36,8 +36,11 @@ def test_reply_of_get_many_is_what_the_general_encoder_writes():
 async def test_time_to_live_is_not_read_before_old_data_has_risen(edge, line):
     """Such a store does not know the lease of a key. The refusal names the version."""
     rise(edge, DOWNTIME)
-    reply = await line.call("getMany", keys=[b"k"], with_ttl=True)
-    assert (reply.error_code, "needs cluster version 7" in reply.error) == ("UNAVAILABLE", True)
+    for reply in (
+        await line.call("getMany", keys=[b"k"], with_ttl=True),
+        await line.call("snapshotGetRange", read_version=edge.executor.applied_index, with_lifetimes=True),
+    ):
+        assert (reply.error_code, "needs cluster version 7" in reply.error) == ("UNAVAILABLE", True)
 
 
 @pytest.mark.parametrize("name", NEEDS)
