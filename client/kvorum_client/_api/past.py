@@ -40,6 +40,11 @@ def _ttl_s(found: Any) -> float | None:
     return None if found.lease_id else UNKNOWN if found.ttl_ms < 0 else found.ttl_ms / 1000
 
 
+def _ttls_of(page: Any) -> dict[bytes, float | None]:
+    """Keys without a lease or a time to live are missing."""
+    return {page.key_values[each.index][0]: _ttl_s(each) for each in page.lifetimes}
+
+
 class Past:
     """See the module text."""
 
@@ -76,7 +81,7 @@ class Past:
                 raise
             if not page.key_values:
                 return
-            ttls = {page.key_values[each.index][0]: _ttl_s(each) for each in page.lifetimes}
+            ttls = _ttls_of(page)
             if unknown := [key for key, ttl_s in ttls.items() if ttl_s == UNKNOWN]:
                 ttls |= await self._ttls_now(unknown)
             self.unknown += sum(ttl_s == UNKNOWN for ttl_s in ttls.values())
