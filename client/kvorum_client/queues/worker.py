@@ -48,21 +48,14 @@ class Worker:
             with log_thread.patient(log_thread.PATIENCE_S):
                 while (job := await self._taker.take(idle_s)) is not None:
                     finished += await self._handle(job, handler)
-                self._say_why()
+                reason = "of stop" if self._taker.stop.is_set else "it is idle"
+                log.info("queue %r: the worker ends because %s", self._name, reason)
         except BaseException as problem:
             died = self._in_handler and _may_be_the_jobs(problem)  # else that job would end workers for ever
             raise
         finally:
             await on_loop(self._taker.close(died=died))
         return finished
-
-    def _say_why(self) -> None:
-        """An error says it by itself. A program that has asked for the end needs no warning."""
-        stop = self._taker.stop
-        if stop.is_signalled:
-            log_thread.say(f"queue {self._name!r}: the worker ends because of a signal")
-        else:
-            log.info("queue %r: the worker ends because %s", self._name, "of stop" if stop.is_set else "it is idle")
 
     def limited(self, handler: Handler, seconds: float, *, cancel: bool) -> Handler:
         """A handler whose job is failed after this time, also if it never returns."""

@@ -6,8 +6,6 @@ import contextlib
 import http.client
 import os
 import signal
-import subprocess
-import sys
 import threading
 import time
 
@@ -179,33 +177,6 @@ def test_worker_names_an_end_that_python_keeps_quiet_about(shop, code, reason):
     shop.start("--log-level", "error", command=KVORUM).wait(WAIT_S)
 
     assert f"the worker ends because of {reason}" in shop.read()
-
-
-QUEUE_WORKER = """
-import asyncio, logging, os, signal, sys, kvorum
-logging.basicConfig(level="ERROR")
-async def main():
-    async def handle(tr, job): os.kill(os.getpid(), signal.SIGTERM)
-    queue = kvorum.AsyncQueue(kvorum.connect_async("memory:"), "q")
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, queue.stop)
-    (other := kvorum.AsyncQueue(queue.db, "other")).stop()
-    await other.work(handle)
-    await queue.put(1)
-    await queue.work(handle)
-queue = kvorum.Queue(kvorum.connect("memory:"), "q")
-signal.signal(signal.SIGTERM, lambda *_: queue.stop())
-queue.put(1)
-queue.work(lambda tr, job: os.kill(os.getpid(), signal.SIGTERM))
-(other := kvorum.Queue(queue.db, "other")).stop()
-other.work(lambda tr, job: None)
-asyncio.run(main())
-"""
-
-
-def test_worker_of_a_queue_says_that_a_signal_has_ended_it():
-    """Both faces do. A stop that the program has decided on needs no warning."""
-    with spawn([sys.executable, "-c", QUEUE_WORKER], stderr=subprocess.PIPE, text=True) as process:
-        assert process.stderr.read() == "kvorum: queue 'q': the worker ends because of a signal\n" * 2
 
 
 def test_blocking_program_keeps_all_it_holds_while_its_codec_blocks_the_loop(url):

@@ -102,7 +102,11 @@ def variables_of(module: object) -> dict[str, object]:
 
 
 def _traceback_of(stack: Stack) -> TracebackType | None:
-    """Only running code has a frame, so each is that of an expression which has got the file, line and name."""
+    """
+    Only running code has a frame, so each is that of an expression which has got the file, line and name.
+
+    Error trackers group by frames. Without them, the timeouts of all tasks would be one issue.
+    """
     frames, template = None, compile("frame()", "", "eval")
     # Every instruction is on the first line and has no columns, so that a report underlines nothing.
     template = template.replace(co_linetable=b"\xe8\x00" * (len(template.co_code) // 2))
