@@ -15,7 +15,7 @@ from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.inline import here, next_of, on_loop, the_loop
 from kvorum_client._base.interrupts import is_interrupt
 from kvorum_client._calls.watch import WAIT_S as WATCH_WAIT_S
-from kvorum_client._transactions.transaction import WATCH_RANGES_MAX
+from kvorum_client._transactions.reader import WATCH_RANGES_MAX
 from kvorum_client.database import isolation
 from kvorum_client.database.bridge import Bridge
 from kvorum_client.database.locks.aio import ELECTION, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from kvorum_client._calls.batches import PAGE_KEYS, commit, operation
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct
-from kvorum_client._transactions.transaction import means_unknown_family
+from kvorum_client._transactions.reader import means_unknown_family
 from kvorum_client.errors import ConflictError, FutureVersionError, InvalidRequestError, TransactionTooOldError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._calls.batches import PAGE_KEYS, key_pages, look_up
 from kvorum_client._calls.watch import watch_request
-from kvorum_client._transactions.transaction import means_unknown_family
+from kvorum_client._transactions.reader import means_unknown_family
 from kvorum_client.errors import InvalidRequestError, UnavailableError
 
 if TYPE_CHECKING:

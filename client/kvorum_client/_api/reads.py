@@ -14,7 +14,7 @@ from kvorum_client._base.arguments import (
 )
 from kvorum_client._calls.batches import key_pages, look_up, times_left
 from kvorum_client._calls.starts import LOCAL_LEVELS
-from kvorum_client._transactions.transaction import means_unknown_family
+from kvorum_client._transactions.reader import means_unknown_family
 from kvorum_client.errors import InvalidRequestError
 
 if TYPE_CHECKING:

@@ -16,7 +16,6 @@ transaction can name a scope too: the ``given`` one.
 from __future__ import annotations
 
 import _thread
-import contextlib
 from collections import deque
 from contextvars import ContextVar
 from types import MappingProxyType
@@ -26,7 +25,7 @@ from kvorum_client._transactions.write_log import WriteLog
 from kvorum_client.errors import TransactionClosedError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Mapping
 
     from kvorum_client._transactions.overlay import Overlay
 
@@ -128,17 +127,6 @@ class Scopes:
         if above.outside is None:
             above.outside = WriteLog(self.log.operations[: above.begins_at])
         return above.outside
-
-    @contextlib.contextmanager
-    def savepoint(self, given: Scope | None) -> Iterator[None]:
-        """Undo the writes of a block that raises. It must not await: it takes no turn."""
-        log = self.log_of(given)
-        length = len(log.operations)
-        try:
-            yield
-        except BaseException:
-            log.cut(length)
-            raise
 
     def call(self, given: Scope | None) -> Scope:
         """Return a new scope inside that of the calling code. It is open, or waits for its turn."""

@@ -1,11 +1,20 @@
 """
 Optimistic transactions: reads at one version, writes kept here until the commit, one conflict check at the end.
 
-A transaction without writes needs no commit round: everything it read is of one moment.
+`Transaction` checks arguments, lays its own writes over what it reads, and commits. Its parts hold the rest:
 
-The first read has a quorum confirm that the moment is the present. A commit that checks all reads proves as much. So a
-function whose last runs ended with such a commit reads from the leader alone, which may have been deposed. If the
-function then writes nothing, raises, or makes a read that no commit checks, `Transaction._confirm` makes up for that.
+    Reader      the read version, what was read at it, the reads under way, and the `failure` that forbids a commit
+    Scopes      the writes, and whose turn it is among joined functions
+
+    state       `closed`    `failure`   who brings it about
+    open        no          none        the constructor
+    doomed      no          set         `Reader`, when a read fails or proves outdated; the commit will raise that
+    committing  yes         none        `commit`; `check_required` opens it again while `on_required` runs
+    committed   yes         none        `commit`; only one with writes has a `committed_version`
+    failed      yes         set         `commit`, which may not know the outcome; or `_fail_if_torn`
+    cancelled   yes         none        `cancel`, from open or doomed
+
+A transaction without writes needs no commit round: everything it read is of one moment.
 """
 
 from __future__ import annotations
@@ -17,19 +26,17 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
 from kvorum_client._base.counters import _IF_JSON, NotACounterError, _CounterError, as_amount, incremented
 from kvorum_client._base.inline import on_loop
-from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.interrupts import is_interrupt
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
-from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct, struct_type
 from kvorum_client._transactions.increments import first_failing, quieted
 from kvorum_client._transactions.overlay import (
     DEFAULT_END,
-    DEFAULT_FAMILY,
-    ConflictSet,
     RangeRead,
     family_name,
     must_be_stampable,
 )
+from kvorum_client._transactions.reader import FIRST_READS_MAX, Reader
 from kvorum_client._transactions.scopes import Scopes
 from kvorum_client._transactions.turn import Turn
 from kvorum_client.errors import (
@@ -52,6 +59,7 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.atomic import Pending
     from kvorum_client._transactions.contention import Contender
     from kvorum_client._transactions.overlay import Overlay, Read
+    from kvorum_client._transactions.reader import OnFailure, OnRead
     from kvorum_client._transactions.scopes import Scope
     from kvorum_client.results import KeyValue
 
@@ -61,25 +69,8 @@ PAGE_PAIRS: Final = 10_000
 NUMBER_BYTES_MAX: Final = 16
 """Longest number that the cluster adds and compares."""
 
-WATCH_RANGES_MAX: Final = 100
-"""Ranges about whose changes a node can be asked at once."""
-
-FIND_CONFLICT_S: Final = 1.0
-"""How long to look for the key of a conflict that is reported."""
-
 RUN_BUDGETS: Final = 4
 """How many times the budget of a call a transaction may go on: the changes of many others may come first."""
-
-FIRST_READS_MAX: Final = 8
-"""Reads remembered to find out what a transaction collides on."""
-
-_OF_THE_NEWEST: Final = {
-    "snapshotGet": "get",
-    "snapshotGetRange": "getRange",
-    "getMany": "getMany",
-    "getKeys": "getKeys",
-}
-"""For each method that reads at a version, the one that reads the same of the newest state."""
 
 
 class Transaction:
@@ -109,19 +100,10 @@ class Transaction:
         self.caller = caller
         self._timeout_s = timeout_s
         self.scopes = Scopes()
-        self._conflicts = ConflictSet()
         self.operations = self.scopes.log.operations
-        self._read_version: int | None = None
+        self._reader = Reader(caller, timeout_s, contender)
         self.history: str | None = None
         """A point of the history of that version, once the program has asked for the version."""
-        self._skips_quorum = False
-        """Whether the first read may ask the leader alone."""
-        self._is_unconfirmed = False
-        """Whether it did, and neither a quorum nor the commit has vouched for the reads since."""
-        self._is_outdated = False
-        self._has_unchecked_reads = False
-        self._failure: KvorumError | None = None
-        """Why this transaction cannot commit any more, or did not."""
         self._required: dict[tuple[bytes, str | None], KvorumError] = {}
         """Keys of `require` that were not read yet."""
         self._seen: tuple[bytes, int] | None = None
@@ -129,22 +111,8 @@ class Transaction:
         self._unmet: KvorumError | None = None
         self._increments = 0
         """How many were made, undone ones included."""
-        self._contender = contender
-        self._first_reads: list[Read] = []
-        self._asking = 0
-        """Reads whose answer has not come yet."""
         self.on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
         """A callback that gets the key and value of each `require` that is read. It may still read and write."""
-        self.on_read: Callable[[Literal["wait", "resume"]], None] | None = None
-        """A callback that gets ``"wait"`` when a read begins, and ``"resume"`` when the read ends."""
-        self._all_read: asyncio.Future[None] | None = None
-        """Set while the commit waits for them."""
-        self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
-        """
-        An async callback that gets the error of a failed read or commit, and returns whether to resend the request.
-
-        A resent commit may take effect twice. To prevent that, let the transaction read a key that it writes.
-        """
         self.closed = False
         """True once a commit was begun or the transaction was cancelled."""
         self.committed_version: int | None = None
@@ -183,6 +151,28 @@ class Transaction:
         return bool(self.scopes.log_of(self.given).operations)
 
     @property
+    def on_read(self) -> OnRead | None:
+        """A callback that gets ``"wait"`` when a read begins, and ``"resume"`` when the read ends."""
+        return self._reader.on_read
+
+    @on_read.setter
+    def on_read(self, callback: OnRead | None) -> None:
+        self._reader.on_read = callback
+
+    @property
+    def on_failure(self) -> OnFailure | None:
+        """
+        An async callback that gets the error of a failed read or commit, and returns whether to resend the request.
+
+        A resent commit may take effect twice. To prevent that, let the transaction read a key that it writes.
+        """
+        return self._reader.on_failure
+
+    @on_failure.setter
+    def on_failure(self, callback: OnFailure | None) -> None:
+        self._reader.on_failure = callback
+
+    @property
     def overlay(self) -> Overlay:
         """The writes that the reads of the present scope see."""
         return self.scopes.overlay(self.given)
@@ -191,9 +181,17 @@ class Transaction:
 
     def turn(self, patience_s: float | None = None) -> Turn:
         """Make a block one step of this transaction. By default it waits for its turn as long as `Attempts` retries."""
+        if self.closed and self._reader.failure is not None:  # the turn might never come
+            self._must_be_open()
         if patience_s is None:
             patience_s = max(self._timeout_s or 0, RUN_BUDGETS * self.caller.settings.timeout_s)
-        return Turn(self.scopes, self.given, patience_s, lambda: bool(self._asking))
+        return Turn(self.scopes, self.given, patience_s, lambda: bool(self._reader.asking))
+
+    def _fail_if_torn(self, turn: Turn, problem: BaseException) -> None:
+        """A signal's handler that raises while a turn begins or ends may leave half a step. So nothing commits."""
+        if not turn.has_ended and not self.closed and is_interrupt(problem):
+            text = f"{type(problem).__name__} has interrupted a call of this transaction; nothing was written"
+            self.closed, self._reader.failure = True, TransactionClosedError(text)
 
     @property
     def has_open_steps(self) -> bool:
@@ -215,7 +213,7 @@ class Transaction:
         """Return the version all reads of this transaction show; fixed by the first call or the first read."""
         self._must_be_open()
         await self.before_unchecked_read()
-        version = await self._fix_read_version()
+        version = await self._reader.fix_version()
         if self.history is None:  # a watch may begin there
             self.history = self.caller.nodes.history
             self.caller.points.remember(version, self.history)
@@ -224,63 +222,10 @@ class Transaction:
     def set_read_version(self, version: int) -> None:
         """Read at this version, such as that of a watch's event, and conflict with what was written since."""
         self._must_be_open()
-        if type(version) is not int or version < 0 or self._read_version is not None:
+        if type(version) is not int or version < 0 or self._reader.version is not None:
             text = f"a read version is a whole number from 0 on, and is set once, before any read; not {version!r}"
             raise InvalidRequestError(text)
-        self._read_version = version
-
-    async def _fix_read_version(self) -> int:
-        if self._read_version is None:
-            # Two reads may start at once; the first answer counts for both.
-            # Safety: the node's own level may be `local`, and no commit checks a transaction that only reads.
-            reply = await self._ask("getReadVersion", {"consistency": "read_index", "with_history": True})
-            self.caller.nodes.note_history(reply.history)
-            if self._read_version is None:
-                self._read_version = int(reply.read_version)
-                self.caller.news += 1
-        return self._read_version
-
-    async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
-        """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
-        if self._read_version is None:
-            skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
-            level = "leader" if skips else "read_index"
-            reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": level}, family)
-            if reply is not None:
-                self._adopt(reply.read_version, unconfirmed=skips)
-                # Safety: of reads that began at once, those that show another moment than the first answer ask again.
-                if reply.read_version == self._read_version:
-                    return reply
-        return await self._ask(method, fields | {"read_version": await self._fix_read_version()}, family)
-
-    def _adopt(self, version: int, *, unconfirmed: bool) -> None:
-        # Safety: an unchecked read may have begun while the first read was under way.
-        if self._read_version is None and not (unconfirmed and self._has_unchecked_reads):
-            self._is_unconfirmed, self._read_version = unconfirmed, version
-
-    async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
-        """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
-        self._asking += 1
-        if self.on_read is not None:
-            self.on_read("wait")
-        try:
-            while True:
-                try:
-                    return await self.caller.call(method, fields, timeout_s=self._timeout_s)
-                except KvorumError as problem:
-                    if self.on_failure is None or not await self.on_failure(problem):
-                        raise
-        except KvorumError as problem:
-            if means_unknown_family(problem, family):
-                return None
-            self._failure = self._failure or problem
-            raise
-        finally:
-            self._asking -= 1
-            if self.on_read is not None:
-                self.on_read("resume")
-            if not self._asking and self._all_read is not None and not self._all_read.done():
-                self._all_read.set_result(None)
+        self._reader.version = version
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Return the value of a key, or None. The key joins the read conflict set, unless this transaction wrote it."""
@@ -334,7 +279,7 @@ class Transaction:
     async def ttl_many(self, keys: Iterable[Data]) -> list[float | None]:
         """Return the `KvorumClient.ttl` of each key as of now, not as of the read version. Causes no conflicts."""
         self._must_be_open()
-        return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
+        return await times_left(self._reader.ask, as_keys(keys), {"consistency": "read_index"})
 
     async def read_keys(
         self, given: Iterable[Data], family: str | None, *, keys_only: bool, conflict: bool = True
@@ -347,10 +292,10 @@ class Transaction:
         values, pending = self._own_values(name, keys)
         if asked := [key for key in dict.fromkeys(keys) if key not in values]:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
-                await self._begin_read((name, key, key + b"\x00"))
-            results = await look_up(self._read, asked, {"column_family": family, "keys_only": keys_only})
+                await self._reader.begin_read((name, key, key + b"\x00"))
+            results = await look_up(self._reader.read, asked, {"column_family": family, "keys_only": keys_only})
             if conflict:
-                self._conflicts.add_keys(name, asked)
+                self._reader.conflicts.add_keys(name, asked)
             values.update(zip(asked, _values_found(results), strict=True))
         for key, operations in pending.items():
             values[key] = operations.over(values[key])
@@ -371,11 +316,7 @@ class Transaction:
         key = as_bytes("key", key)
         check_family(family)
         await self.before_unchecked_read()
-        return await self._stored(key, family)
-
-    async def _stored(self, key: bytes, family: str | None) -> bytes | None:
-        reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
-        return reply.value if reply is not None and reply.found else None
+        return await self._reader.stored(key, family)
 
     def size(self) -> tuple[int, int]:
         """Return the number of writes so far, and the total bytes of their keys and values."""
@@ -400,10 +341,10 @@ class Transaction:
             return value
         pending = overlay.pending(name, key)
         if conflict:
-            await self._begin_read((name, key, key + b"\x00"))
-        found = await self._stored(key, family)
+            await self._reader.begin_read((name, key, key + b"\x00"))
+        found = await self._reader.stored(key, family)
         if conflict:
-            self._conflicts.add_key(name, key)
+            self._reader.conflicts.add_key(name, key)
         return pending.over(found)
 
     async def read_range(
@@ -435,7 +376,7 @@ class Transaction:
         )
         keys_only = keys_only and not overlay.needs_values(name, begin, stop)
         if conflict:
-            await self._begin_read((name, begin, stop))
+            await self._reader.begin_read((name, begin, stop))
         while (page := read.next_page()) is not None:
             fields: dict[str, object] = {
                 "begin_key": page.begin,
@@ -444,28 +385,21 @@ class Transaction:
                 "reverse": reverse or None,
                 "column_family": family,
             }
-            reply = await self._read("getKeys" if keys_only else "snapshotGetRange", fields, family)
+            reply = await self._reader.read("getKeys" if keys_only else "snapshotGetRange", fields, family)
             if reply is None:
                 read.feed((), None)
                 continue
             pairs = ((key, b"") for key in reply.keys) if keys_only else ((p.key, p.value) for p in reply.key_values)
             read.feed(pairs, reply.next_key if reply.has_more else None)
         if conflict:
-            self._conflicts.add_range(name, read.read_begin, read.read_end)
+            self._reader.conflicts.add_range(name, read.read_begin, read.read_end)
         return read.pairs
-
-    async def _begin_read(self, read: Read) -> None:
-        """Note what the transaction depends on; the first of it may have to wait for others of this client."""
-        if self._contender is not None and len(self._first_reads) < FIRST_READS_MAX:
-            self._first_reads.append(read)
-            if self._read_version is None:
-                await self._contender.before_read(read, self.on_read)
 
     @property
     def collides_on(self) -> Read | None:
         """The first read that the transaction also writes to, as (family, begin, end): a likely point of contention."""
         written = [(family_name(each.column_family), each.key) for each in self.operations]
-        for family, begin, end in self._first_reads:
+        for family, begin, end in self._reader.first_reads:
             if any(family == at and begin <= key < end for at, key in written):
                 return family, begin, end
         return None
@@ -497,13 +431,13 @@ class Transaction:
 
     def _write_all(
         self,
-        kind: Literal["set", "delete"],
+        kind: Literal["set", "delete", "CLEAR_RANGE"],
         pairs: Iterable[tuple[bytes, bytes | None]],
         *,
         lease: int | None = None,
         ttl_s: float | None = None,
     ) -> None:
-        """Do `set` or `delete` for keys and values that need no check. The options are checked once."""
+        """Do `set`, `delete` or `clear_range` for pairs that need no check: for all, or for none."""
         self._must_be_open()
         made, ends = struct_type("Operation"), binding(lease, ttl_s)
         lease_id, ttl_ms = ends.get("lease_id"), ends.get("ttl_ms")
@@ -526,8 +460,8 @@ class Transaction:
         operand, ends = as_amount(amount), binding(None, ttl_s)
         with contextlib.suppress(UnreadableError):
             incremented(self.written(key, family=family)[1], operand)  # raises if an own write makes it fail
-        self._operate("INCREMENT", key, operand, family, **ends)
         self._increments += 1
+        self._operate("INCREMENT", key, operand, family, **ends)
 
     def delete(self, key: Data, *, family: str | None = None) -> None:
         """Delete a key at the commit; this transaction's reads see the deletion at once."""
@@ -634,7 +568,7 @@ class Transaction:
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
-        self._conflicts.add_key(family_name(family), key)
+        self._reader.conflicts.add_key(family_name(family), key)
 
     def add_read_conflict_range(self, begin: Data, end: Data, *, family: str | None = None) -> None:
         """Add the range begin <= key < end to the read conflict set, as if the transaction had read it."""
@@ -645,7 +579,7 @@ class Transaction:
         if begin >= end:
             text = "a conflict range must begin below its end"
             raise InvalidRequestError(text)
-        self._conflicts.add_range(family_name(family), begin, end)
+        self._reader.conflicts.add_range(family_name(family), begin, end)
 
     def require(
         self, key: Data, *, family: str | None = None, otherwise: KvorumError, seen_at: int | None = None
@@ -666,7 +600,7 @@ class Transaction:
         """Check the keys of `require` now. A missing key raises its error and prevents the commit, even if caught."""
         for place, problem in [*self._required.items()]:
             await self.before_unchecked_read()
-            found = await self._stored(*place)
+            found = await self._reader.stored(*place)
             self._required.pop(place, None)
             if found is None:
                 self._unmet = problem
@@ -678,70 +612,23 @@ class Transaction:
                 finally:
                     self.closed = was_closed
 
-    # --- reads without a quorum ---------------------------------------------------------------------------------------
+    # --- reads without a quorum: see `Reader` -------------------------------------------------------------------------
 
     def runs(self, function: object, *, may_skip_quorum: bool) -> None:
         """Say whose attempt this is. Whoever allows the skip asks `Attempts._is_void` about all that it raises."""
-        assert self._contender is not None, "it is one of `Attempts`"
-        is_doubted = self._contender.runs(function).doubt or self._contender.conflicts
-        self._skips_quorum = may_skip_quorum and not is_doubted and len(self.caller.nodes.topology.members) > 1
+        self._reader.runs(function, may_skip_quorum=may_skip_quorum)
 
     def note_outcome(self) -> None:
         """Remember how the function's last attempt has ended."""
-        if self._contender is not None and self._read_version is not None:
-            has_committed = self.committed_version is not None
-            # On a contended key, a quicker first read would let the winner win again and again.
-            is_plain = has_committed and not (self._has_unchecked_reads or self._contender.conflicts)
-            self._contender.habit.note_run(is_plain=is_plain)
-            if has_committed:
-                self._contender.won(self._first_reads)
+        self._reader.note_outcome(has_committed=self.committed_version is not None)
 
     async def before_unchecked_read(self) -> None:
         """Have a quorum confirm the version: the commit will not check the read that follows."""
-        self._skips_quorum, self._has_unchecked_reads = False, True
-        await self._confirm()
-
-    async def _confirm(self) -> None:
-        """Move on to a version that a quorum has confirmed; raises ConflictError unless the reads hold there too."""
-        if not self._is_unconfirmed:
-            return
-        reply = await self._ask("getReadVersion", {"consistency": "read_index"})
-        newest = int(reply.read_version)
-        # Safety: no watch tells of a key that has expired and is not deleted yet.
-        if (reply.backlog_version or 0) > (self._read_version or 0):
-            self._settle(newest, holds=False)
-        else:
-            self._settle(newest, holds=newest == self._read_version or await self._is_unchanged_until(newest))
-
-    def _settle(self, version: int, *, holds: bool) -> None:
-        if not self._is_unconfirmed:  # another task was quicker
-            return
-        if not holds:
-            problem = ConflictError("what this transaction has read may have been written since; start it again")
-            self._is_outdated, self._failure = True, self._failure or problem
-            raise problem
-        self._read_version, self._is_unconfirmed = version, False
-        self.caller.news += 1
-
-    async def _is_unchanged_until(self, version: int) -> bool:
-        spans = self._spans()
-        reply = await self._first_change(spans) if len(spans) <= WATCH_RANGES_MAX else None
-        if self._asking or spans != self._spans():  # another task has read meanwhile, at the old version
-            return False
-        return reply is not None and not reply.events and reply.resume_version >= version
+        await self._reader.before_unchecked_read()
 
     async def was_outdated(self, problem: BaseException) -> bool:
         """After an error: whether it may be due to reads that were outdated, and nothing was written."""
-        failure = self._failure
-        if self.committed_version is not None or (failure is not None and not failure.outcome_known):
-            return False
-        if failure is None or not failure.transient:
-            with contextlib.suppress(ConflictError):
-                await self._confirm()
-        elif not (isinstance(problem, KvorumError) and problem.transient):
-            # The function has caught the failure, and may have judged by its earlier reads.
-            self._is_outdated |= self._is_unconfirmed
-        return self._is_outdated
+        return self.committed_version is None and await self._reader.was_outdated(problem)
 
     # --- the end ------------------------------------------------------------------------------------------------------
 
@@ -764,39 +651,38 @@ class Transaction:
         self.closed = True
         try:
             version = await self._commit()
-            await self._confirm()
+            await self._reader.confirm()
         except KvorumError as problem:
-            self._failure = problem
+            self._reader.failure = problem
             raise
         except asyncio.CancelledError:
-            self._failure = OutcomeUnknownError(
+            self._reader.failure = OutcomeUnknownError(
                 "the commit was cancelled while it was under way; it may have been done"
             )
             raise
         return version
 
     async def _commit(self) -> int:
-        while self._asking:
-            self._all_read = asyncio.get_running_loop().create_future()
-            await self._all_read
-        if self._failure is not None:
-            raise self._failure
-        if self._seen is not None and self._read_version is None and self.operations:
+        if self._reader.asking:
+            await self._reader.await_answers()
+        if self._reader.failure is not None:
+            raise self._reader.failure
+        if self._seen is not None and self._reader.version is None and self.operations:
             key, version = self._seen
-            if self._conflicts.normalised() == ([key], []):
+            if self._reader.conflicts.normalised() == ([key], []):
                 with contextlib.suppress(ConflictError, TransactionTooOldError):  # the read says what became of it
                     return await self._send(version)
         if self._required:
             await self.check_required()
         if not self.operations:
-            return self._read_version or 0
+            return self._reader.version or 0
         if self._unmet is not None:
             raise self._unmet
         # Without a read the conflict set, if any, counts from now.
-        return await self._send(await self._fix_read_version() if self._conflicts else 0)
+        return await self._send(await self._reader.fix_version() if self._reader.conflicts else 0)
 
     async def _send(self, version: int) -> int:
-        keys, ranges = self._conflicts.normalised()
+        keys, ranges = self._reader.conflicts.normalised()
         fields: dict[str, object] = {
             "read_version": version,
             "operations": quieted(self.operations) if self._increments > INCREMENTS_MAX else self.operations,
@@ -808,7 +694,7 @@ class Transaction:
             or None,
         }
         reply = await self._deliver(fields)
-        self.committed_version, self._is_unconfirmed = int(reply.committed_version), False
+        self.committed_version, self._reader.is_unconfirmed = int(reply.committed_version), False
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
         self.incremented = tuple(reply.numbers or ())
@@ -823,7 +709,7 @@ class Transaction:
                     problem.args = (f"{problem}{_IF_JSON}",)
                 if isinstance(problem, _CounterError):
                     with contextlib.suppress(KvorumError):  # the error counts more than its key
-                        problem.key = await first_failing(self._ask, self.operations)
+                        problem.key = await first_failing(self._reader.ask, self.operations)
                 if self.on_failure is None or not await self.on_failure(problem):
                     raise
 
@@ -831,49 +717,34 @@ class Transaction:
         """Commit, unless the transaction is already committed or cancelled. Re-raises the error of a failed commit."""
         if not self.closed:
             await self.commit()
-        elif self._failure is not None:
-            raise self._failure
+        elif self._reader.failure is not None:
+            raise self._reader.failure
         else:
-            await self._confirm()
+            await self._reader.confirm()
 
     def may_begin_again(self, problem: KvorumError, *, retry_unknown: bool) -> bool:
         """Return whether the whole transaction may be retried after this error, which may come from elsewhere."""
         if self.committed_version is not None:
             return False
-        if self._failure is not None and not self._failure.outcome_known:
+        if self._reader.failure is not None and not self._reader.failure.outcome_known:
             return retry_unknown
         return problem.retry_transaction or (retry_unknown and not problem.outcome_known)
 
     async def find_conflict(self) -> bytes | None:
         """Return the first key of the read conflict set that another commit changed; None if not found quickly."""
-        reply = await self._first_change(self._spans()[:WATCH_RANGES_MAX])
-        events = () if reply is None else reply.events or ()
-        key: bytes | None = next((event.key for event in events if event.type != "clear"), None)
-        return key
-
-    def _spans(self) -> list[Read]:
-        keys, ranges = self._conflicts.normalised()
-        return [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
-
-    async def _first_change(self, spans: list[Read]) -> Any:
-        """A watch's reply with the first commit to them since the read version; None if there is no reply soon."""
-        fields = watch_request([(begin, end, family) for family, begin, end in spans], self._read_version, 0, limit=1)
-        try:
-            return await self.caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
-        except KvorumError as problem:
-            pass_on(problem)
-            return None
+        return await self._reader.find_conflict()
 
     def cancel(self) -> None:
         """Cancel the transaction and discard its writes. Does nothing once a commit has begun."""
         if not self.closed:
             self.closed = True
-            self._failure = None
+            self._reader.failure = None
 
     def _must_be_open(self) -> None:
         self.caller.check_process()
         if self.closed:
-            text = "the transaction is over; begin another one"
+            is_torn = isinstance(self._reader.failure, TransactionClosedError)
+            text = str(self._reader.failure) if is_torn else "the transaction is over; begin another one"
             raise TransactionClosedError(text)
 
 
@@ -939,13 +810,3 @@ def _number(name: str, number: object) -> bytes:
         text = f"{name} does not fit into eight bytes; give bytes of the length that you need, at most 16"
         raise InvalidRequestError(text)
     return (number % (1 << 64)).to_bytes(8, "little")
-
-
-def means_unknown_family(problem: KvorumError, family: str | None) -> bool:
-    """
-    Tell a family that did not exist at the read version, which is simply empty, from a request that is wrong.
-
-    The contract answers both with INVALID_ARGUMENT; a name of legal length in a read at a version that the server gave
-    leaves only the former.
-    """
-    return problem.code == "INVALID_ARGUMENT" and bool(family)

@@ -27,10 +27,15 @@ class Turn:
 
     ::
 
-        with transaction.turn() as turn:
-            if turn.must_wait:
-                await on_loop(turn.wait())
-            ...  # read and write
+        turn = transaction.turn()
+        try:
+            with turn:
+                if turn.must_wait:
+                    await on_loop(turn.wait())
+                ...  # read and write
+        except BaseException as problem:
+            transaction._fail_if_torn(turn, problem)  # a signal's handler may raise even before `__exit__` has begun
+            raise
 
     Args:
         scopes: Those of the transaction.
@@ -44,6 +49,8 @@ class Turn:
         self._given = given
         self._patience_s = patience_s
         self._is_reading = is_reading
+        self.has_ended = False
+        """Whether all writes of the block have been kept, or all undone."""
 
     def __enter__(self) -> Self:
         self.scope = self._scopes.call(self._given)
@@ -56,6 +63,7 @@ class Turn:
         self._scopes.end(self.scope, undo=kind is not None)
         with contextlib.suppress(ValueError):  # the garbage collector closes a coroutine in any context
             entered.reset(self._token)
+        self.has_ended = True
         if kind is None:
             self.scope.heir()  # raises if the function that has called this one has raised meanwhile
 

@@ -112,6 +112,11 @@ def _call_with(
 def _join_async(tr: AsyncTransaction, function: Callable[[AsyncTransaction], Any]) -> Any:
     """A plain ``def`` that only writes is done at once. Any other function returns a coroutine, which takes a turn."""
     own = tr._within(tr.client.given)  # noqa: SLF001 - of this package
-    with tr.client.scopes.savepoint(tr.client.given):
+    log = tr.client.scopes.log_of(tr.client.given)
+    length = len(log.operations)
+    try:
         result = function(own)
+    except BaseException:
+        log.cut(length)
+        raise
     return joined_step(own, result) if isinstance(result, Coroutine) else result

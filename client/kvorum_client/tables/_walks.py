@@ -170,7 +170,7 @@ class Walk(ABC):
         """The next records without conflicts, and whether there are more. The reply also tells which of them expire."""
         await tr.before_unchecked_read()
         fields = {"begin_key": begin, "end_key": end, "limit": await self._limit(definition, begin, end)}
-        reply = await tr._read("snapshotGetRange", fields | {"with_lifetimes": True})  # noqa: SLF001 - a raw page
+        reply = await tr._reader.read("snapshotGetRange", fields | {"with_lifetimes": True})  # noqa: SLF001 - a raw page
         pairs = [(each.key, each.value) for each in reply.key_values]
         # A cluster that is pinned to an early version tells no lifetimes.
         expiring = pairs if reply.lifetimes is None else [pairs[each.index] for each in reply.lifetimes]

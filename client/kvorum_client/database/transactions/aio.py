@@ -223,8 +223,8 @@ class AsyncTransaction(AsyncReadTransaction):
 
     def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
         """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
-        for span in Selection(self.space, start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)).spans():
-            self.client.clear_range(*span)
+        spans = Selection(self.space, start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)).spans()
+        self.client._write_all("CLEAR_RANGE", [(first, last) for first, last in spans if first < last])  # noqa: SLF001 - packed here
 
     def cancel(self) -> None:
         """Cancel the transaction: none of its writes is committed."""

@@ -82,10 +82,15 @@ class Transaction(ReadTransaction):
 
     def _step[T](self, function: Callable[[Transaction], T]) -> T:
         """Call a function as one step of the transaction, with a view of its own. It waits outside of `OneAtATime`."""
-        with self.transaction.client.turn() as turn:
-            if turn.must_wait:
-                self._thread.call(turn.wait())
-            return function(Transaction(self.transaction._within(turn.scope), self._thread))  # noqa: SLF001 - one class in two faces
+        turn = self.transaction.client.turn()
+        try:
+            with turn:
+                if turn.must_wait:
+                    self._thread.call(turn.wait())
+                return function(Transaction(self.transaction._within(turn.scope), self._thread))  # noqa: SLF001 - one class in two faces
+        except BaseException as problem:
+            self.transaction.client._fail_if_torn(turn, problem)  # noqa: SLF001 - of this package
+            raise
 
     def _run_step[T](self, call: Callable[[AsyncTransaction], Coroutine[Any, Any, T]]) -> T:
         return self._step(lambda own: self._thread.run(call(own.transaction)))

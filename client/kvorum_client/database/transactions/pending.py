@@ -105,12 +105,18 @@ class Step[T](Pending[T]):
 
 
 async def _in_turn[T](transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
-    with contextlib.closing(work), transaction.turn() as turn:
-        if owns_view:
-            transaction.given = turn.scope
-        if turn.must_wait:
-            await on_loop(turn.wait())
-        return await work
+    with contextlib.closing(work):
+        turn = transaction.turn()
+        try:
+            with turn:
+                if owns_view:
+                    transaction.given = turn.scope
+                if turn.must_wait:
+                    await on_loop(turn.wait())
+                return await work
+        except BaseException as problem:
+            transaction._fail_if_torn(turn, problem)  # noqa: SLF001 - of this package
+            raise
 
 
 def noted_step[T](tr: Any, write: Coroutine[Any, Any, T]) -> Step[T]:

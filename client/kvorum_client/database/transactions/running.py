@@ -35,12 +35,13 @@ def running(tr: Any) -> Iterator[None]:
         _present.set(call)
         yield
         call.tr = None  # inside the `try`, since a signal handler may raise at any line
+        if _present.get() is call:
+            _present.set(before)
     except BaseException:
         call.tr, call.has_raised = None, tr is not None
-        raise
-    finally:
         if _present.get() is call:  # the garbage collector closes a coroutine in any context
             _present.set(before)
+        raise
 
 
 class _Outside(contextlib.ExitStack):

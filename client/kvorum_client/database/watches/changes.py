@@ -80,7 +80,7 @@ class _Pages:
         while len(self._pairs) < 2 and self._begin < self._end:
             fields: dict[str, object] = {"begin_key": self._begin, "end_key": self._end, "limit": self._limit}
             try:
-                reply = await self._transaction._read("snapshotGetRange", fields)  # noqa: SLF001 - a raw page
+                reply = await self._transaction._reader.read("snapshotGetRange", fields)  # noqa: SLF001 - a raw page
             except TransactionTooOldError as problem:
                 msg = f"the present values were taken too slowly: begin a new watch ({problem})"
                 raise HistoryGoneError(msg, code=problem.code, endpoint=problem.endpoint) from problem

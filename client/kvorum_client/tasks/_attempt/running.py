@@ -145,9 +145,10 @@ class _Attempt:
         return partial(self._soft.acall if task.is_async else self._soft.call, task.function)
 
     def _on_read(self, mark: stopwatch.Mark) -> None:
-        self._mark(mark)
-        if self._soft is not None:
-            self._soft.mark(mark)
+        """The soft timeout hears first of a read's beginning and last of its end, so it interrupts no report."""
+        assert self._soft is not None, "else the marks go straight to the worker"
+        for hear in (self._soft.mark, self._mark) if mark == "wait" else (self._mark, self._soft.mark):
+            hear(mark)
 
     def _mark(self, mark: stopwatch.Mark) -> None:
         if self._report is not None:

@@ -7,12 +7,9 @@ import contextlib
 import signal
 import sys
 import threading
-import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._transactions.turn import Turn
-from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
 from kvorum_client.toolkit import monotonic
 from kvorum_idl import clock
@@ -21,10 +18,13 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
     from types import FrameType
 
+    from kvorum_client.tasks._attempt.stopwatch import Mark
     from kvorum_client.tasks._stored.records import JobInfo
 
 AGAIN_S: Final = 0.02
 """The time after which a signal that has raised nothing is sent again."""
+
+SIGNAL: Final = signal.SIGRTMAX - 2 if hasattr(signal, "SIGRTMAX") else getattr(signal, "SIGUSR2", 0)
 
 _present: Final[ContextVar[SoftTimeout | None]] = ContextVar("the soft timeout of a job", default=None)
 _on_loop: Final[set[SoftTimeout]] = set()
@@ -44,37 +44,6 @@ def credit_others(seconds: float) -> None:
         each.credit(seconds)
 
 
-def _is_ours(frame: FrameType | None) -> bool:
-    return frame is not None and frame.f_globals.get("__name__", "").startswith("kvorum_client.")
-
-
-def _call_with_transaction(innermost: FrameType | None) -> FrameType | None:
-    """The task's present call of kvorum, if that call works on a transaction. The task could commit half of it."""
-    calls = [frame for frame, _ in traceback.walk_stack(innermost) if _is_ours(frame) and not _is_ours(frame.f_back)]
-    for frame in reversed(calls):
-        if any(isinstance(frame.f_locals.get(name), ReadTransaction) for name in ("self", "tr")):
-            return frame
-    return None
-
-
-def _changes_turns(innermost: FrameType | None) -> bool:
-    """Whether a joined function is just beginning or ending. The next signal comes at a better moment."""
-    ours = (frame for frame, _ in traceback.walk_stack(innermost) if _is_ours(frame))
-    return any(isinstance(frame.f_locals.get("self"), Turn) for frame in ours)
-
-
-def _on_return(call: FrameType, then: Callable[[], None]) -> None:
-    """A loop of short calls is nearly always inside of one, so another signal would rarely come between two."""
-
-    def hear(frame: FrameType, event: str, _: object) -> None:
-        if frame is call and event == "return":
-            sys.setprofile(None)
-            then()
-
-    if sys.getprofile() is None:
-        sys.setprofile(hear)
-
-
 class SoftTimeout(Stopwatch):
     """That of one attempt. It runs only during `call` or `acall`, so it never interrupts a hook or the commit."""
 
@@ -84,6 +53,9 @@ class SoftTimeout(Stopwatch):
         self._is_armed = False
         """The task runs, and has not been interrupted yet."""
         self._is_due = False
+        self._thread = 0
+        self._is_reading = False
+        """That thread is inside a read of the task's transaction."""
 
     def _left_s(self) -> float:
         return SLOW_S if (deadline := self.deadline) is None else deadline - self._clock()
@@ -91,15 +63,25 @@ class SoftTimeout(Stopwatch):
     def _error(self) -> SoftTimeoutError:
         return SoftTimeoutError(f"the task ran for longer than its soft_timeout of {self.seconds:g} s")
 
-    def _raise(self) -> None:
-        if self._is_armed:
+    def mark(self, mark: Mark) -> None:
+        """A loop of reads is nearly always inside of one, so a signal from the timer would rarely come between two."""
+        is_own = threading.get_ident() == self._thread
+        if is_own and mark == "wait":
+            self._is_reading = True
+        super().mark(mark)
+        if is_own and mark == "resume":
+            self._is_reading = False
+            self._signal()
+
+    def _signal(self) -> None:
+        if self._is_armed and self._is_due:
+            signal.pthread_kill(self._thread, SIGNAL)
+
+    def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
+        """It spares a read of the task's transaction: one that never ended would stop the hard timeout's clock."""
+        if self._is_armed and self._is_due and not self._is_reading:
             self._is_armed, self._job.soft_timed_out = False, True
             raise self._error()
-
-    def _interrupt(self, _: int, frame: FrameType | None) -> None:
-        if self._is_armed and self._is_due and not _changes_turns(frame):
-            call = _call_with_transaction(frame)
-            self._raise() if call is None else _on_return(call, self._raise)
 
     @contextlib.contextmanager
     def _rearmed_if_dropped(self) -> Iterator[None]:
@@ -123,8 +105,7 @@ class SoftTimeout(Stopwatch):
         """Only the main thread gets signals, and a worker's child calls its tasks there."""
         if threading.current_thread() is not threading.main_thread() or not hasattr(signal, "pthread_kill"):
             return function(*args, **kwargs)
-        number = signal.SIGRTMAX - 2 if hasattr(signal, "SIGRTMAX") else signal.SIGUSR2
-        thread, over, self._is_due = threading.get_ident(), threading.Event(), False
+        self._thread, over, self._is_due = threading.get_ident(), threading.Event(), False
 
         def watch() -> None:
             while (left_s := self._left_s()) > 0:
@@ -133,12 +114,11 @@ class SoftTimeout(Stopwatch):
             self._is_due = True
             # A signal that comes just before a system call does not interrupt it.
             while not over.is_set():
-                if self._is_armed:
-                    signal.pthread_kill(thread, number)
+                self._signal()
                 over.wait(AGAIN_S)
 
         timer = threading.Thread(target=watch, name="kvorum soft timeout", daemon=True)
-        signal.signal(number, self._interrupt)  # it stays, since a late signal would end the process
+        signal.signal(SIGNAL, self._interrupt)  # it stays, since a late signal would end the process
         self.mark("start")
         timer.start()
         with self._rearmed_if_dropped():

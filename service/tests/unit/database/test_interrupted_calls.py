@@ -24,6 +24,7 @@ from kvorum_client.database.locks import aio
 from kvorum_client.database.opening.loop_thread import loop_thread
 from kvorum_client.database.transactions.running import given_or_running
 from tests.support.garbage import manual_collections
+from tests.support.interrupting import is_new, traced
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
@@ -44,25 +45,6 @@ def in_thread(work):
 
     threading.Thread(target=run, daemon=True).start()
     return done.result(60)
-
-
-def traced(call, handler, struck=()):
-    """Make a call, with the handler before each line of all that it calls, except those that were struck."""
-
-    def step(frame, event, _):
-        if (id(frame.f_code), frame.f_lineno) not in struck and event == "line":
-            handler(frame)
-        return step
-
-    def trace(frame, *_):
-        return None if frame.f_code.co_filename == __file__ else step
-
-    before = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        return call()
-    finally:
-        sys.settrace(before)
 
 
 def watch(db):
@@ -133,13 +115,6 @@ def db(request):
         patch.setattr(line, "PATIENCE_S", 0 if request.param == "finished by the loop" else 30)
         opened.set_many({("fixed", 1): "one", "other": "two"})
         yield opened
-
-
-def is_new(frame, struck):
-    """True once for each line; many are shared by all calls."""
-    before = len(struck)
-    struck[id(frame.f_code), frame.f_lineno] = frame.f_code  # hashing code is slow; keeping it keeps its id
-    return len(struck) > before
 
 
 @pytest.mark.extended

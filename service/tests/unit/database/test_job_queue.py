@@ -10,6 +10,7 @@ import pytest
 
 import kvorum
 from kvorum_client._jobs import job_clock
+from kvorum_client._transactions.reader import Reader
 from kvorum_client._transactions.transaction import Transaction
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
@@ -102,7 +103,7 @@ async def test_take_waits_without_polling(site, monkeypatch):
     taking = asyncio.create_task(queue.take())
     await asyncio.sleep(1)
     with monkeypatch.context() as patched:
-        patched.setattr(Transaction, "_ask", None)
+        patched.setattr(Reader, "ask", None)
         await asyncio.sleep(12)
         await producer.put("now")
         assert (await asyncio.wait_for(taking, 0.2)).value == "now"

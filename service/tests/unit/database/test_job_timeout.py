@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from kvorum_client._jobs import job_clock
-from kvorum_client._transactions.transaction import Transaction
+from kvorum_client._transactions.reader import Reader
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
@@ -70,9 +70,9 @@ def test_job_of_a_stuck_thread_goes_to_another_worker(caplog):
 @simulated
 async def test_quick_job_costs_no_read(site, monkeypatch):
     """Only the claims read."""
-    queue, reads, ask = queue_of(site, "a"), [], Transaction._ask
+    queue, reads, ask = queue_of(site, "a"), [], Reader.ask
     await fill(queue, range(200))
-    monkeypatch.setattr(Transaction, "_ask", lambda tr, method, *rest: reads.append(method) or ask(tr, method, *rest))
+    monkeypatch.setattr(Reader, "ask", lambda tr, method, *rest: reads.append(method) or ask(tr, method, *rest))
     assert len(await drain(queue)) == 200
     assert 0 < len(reads) < 50
 

@@ -16,7 +16,7 @@ from types import SimpleNamespace
 import pytest
 
 import kvorum
-from kvorum_client._transactions.transaction import Transaction
+from kvorum_client._transactions.reader import Reader
 from kvorum_client.database.watches import changes, mirror_feed, mirror_snapshot
 from kvorum_client.results import WatchEvent
 from tests.support.waiting import until
@@ -27,7 +27,7 @@ from tests.unit.database.simulation import simulated
 @pytest.fixture
 def pages(monkeypatch):
     """The bytes of each page of pairs that a transaction has read."""
-    sizes, read = [], Transaction._read
+    sizes, read = [], Reader.read
 
     async def counted(self, method, *arguments):
         reply = await read(self, method, *arguments)
@@ -35,7 +35,7 @@ def pages(monkeypatch):
             sizes.append(sum(len(pair.value) for pair in reply.key_values))
         return reply
 
-    monkeypatch.setattr(Transaction, "_read", counted)
+    monkeypatch.setattr(Reader, "read", counted)
     return sizes
 
 
@@ -622,20 +622,20 @@ def test_copy_of_a_snapshot_reads_like_the_original(db, duplicate):
 @simulated
 async def test_load_may_outlast_the_history(site, monkeypatch):
     """Keys change on both sides of the loaded part, and at its edge."""
-    db, chance, read = site.connect("writer"), random.Random(1), Transaction._read
+    db, chance, read = site.connect("writer"), random.Random(1), Reader.read
     await db.set_many({("m", number): 0 for number in range(50)})
     reader = site.connect("reader")
 
     async def slowly(self, method, *arguments):
         reply = await read(self, method, *arguments)
-        if self.caller is reader.client.caller and reply.has_more:
+        if self._caller is reader.client.caller and reply.has_more:
             await db.set_many({("m", chance.randrange(55)): chance.random() for _ in range(5)})
             await db.delete_many([("m", chance.randrange(55)), db.space.unpack(reply.key_values[-1].key)])
             await asyncio.sleep(RETENTION_S / 3)
         return reply
 
     monkeypatch.setattr(changes, "PAGE_PAIRS", 3)
-    monkeypatch.setattr(Transaction, "_read", slowly)
+    monkeypatch.setattr(Reader, "read", slowly)
     began = site.world.now()
     async with reader.mirror("m") as mirror:
         assert site.world.now() - began > 3 * RETENTION_S

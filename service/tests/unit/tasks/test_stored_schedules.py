@@ -13,6 +13,7 @@ import pytest
 import kvorum
 from kvorum_client import Transaction
 from kvorum_client._jobs import job_clock
+from kvorum_client._transactions.reader import Reader
 from kvorum_client.tasks import ScheduleNotFoundError
 from kvorum_client.tasks._stored import schedules, stored_schedules
 from kvorum_client.tasks.inspection import Inspection
@@ -184,7 +185,7 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
     """Requests and rows are counted; an idle worker has nothing to do until the next due time."""
     store, client, echo, seen = app.store, app.connection.db.client, app.tasks["echo"], Counter()
     call, due = schedules.call_of(*echo.job_for([], {}, store.codec)), clock.ahead // DAY * DAY + DAY
-    ask, get_range = Transaction._ask, Transaction.read_range
+    ask, get_range = Reader.ask, Transaction.read_range
 
     async def asking(*arguments):
         seen.update(requests=1)
@@ -205,7 +206,7 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
         seen.clear()
         return await app.connection.arun(client.run(stored_schedules.Runner(store, "default").tick)), +seen
 
-    monkeypatch.setattr(Transaction, "_ask", asking)
+    monkeypatch.setattr(Reader, "ask", asking)
     monkeypatch.setattr(Transaction, "read_range", getting)
     await app.connection.arun(client.run(lambda tr: put(tr, range(10))))
     of_ten = await cost()

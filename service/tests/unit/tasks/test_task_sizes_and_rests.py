@@ -84,7 +84,7 @@ async def test_rest_after_a_hot_key_does_not_count_against_the_timeout(site, mon
     async def count(tr):
         began = asyncio.get_running_loop().time()
         await tr.get("hot")
-        program.begun.append(tr.client._first_reads[0])
+        program.begun.append(tr.client._reader.first_reads[0])
         return asyncio.get_running_loop().time() - began
 
     monkeypatch.setattr(Contender, "runs", with_a_crowd)

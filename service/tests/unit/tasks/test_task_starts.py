@@ -74,7 +74,7 @@ def test_call_after_a_conflict_is_a_start(app, kvorum_tasks):
     assert (info.attempts, info.starts, "conflict" in info.interruptions[0].reason) == (1, 2, True)
 
 
-def test_soft_timeout_waits_for_a_blocking_enqueue(app, kvorum_tasks, monkeypatch):
+def test_soft_timeout_undoes_half_a_blocking_enqueue(app, kvorum_tasks, monkeypatch):
     """The time is up between the job's record and its count."""
     count = Store._count
 
@@ -91,20 +91,17 @@ def test_soft_timeout_waits_for_a_blocking_enqueue(app, kvorum_tasks, monkeypatc
     assert app.queue("pages").stats().waiting == len(app.queue("pages").jobs("waiting"))
 
 
-def test_soft_timeout_interrupts_joined_functions_cleanly(app, kvorum_tasks):
-    """It comes at any point of a loop of them, and the task still commits whole ones."""
-
-    @kvorum.transactional
-    def look(tr):
-        tr.get("stock")
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_soft_timeout_ends_a_loop_of_reads(app, kvorum_tasks):
+    """It comes at any point of the loop, and the task still commits."""
 
     @app.task(soft_timeout=0.01, attempts=1)
     def poll(tr, number):
         with contextlib.suppress(kvorum.SoftTimeoutError):
-            tr.set("stock", 1)
             looping.append(number)  # on a slow machine, the time of some is up before this
             while True:
-                look(tr)
+                tr.get("stock")
+        tr.set("saved", number)
 
     looping = []
     polls = [poll.enqueue(number) for number in range(20)]

@@ -1,0 +1,240 @@
+"""
+The reads of one transaction: their version, what they have covered, and whether a quorum has vouched for them.
+
+The first read has a quorum confirm that the moment is the present. A commit that checks all reads proves as much. So a
+function whose last runs ended with such a commit reads from the leader alone, which may have been deposed. If the
+function then writes nothing, raises, or makes a read that no commit checks, `Reader.confirm` makes up for that.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any, Final, Literal
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client._calls.watch import watch_request
+from kvorum_client._transactions.overlay import DEFAULT_FAMILY, ConflictSet
+from kvorum_client.errors import ConflictError, KvorumError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._transactions.contention import Contender
+    from kvorum_client._transactions.overlay import Read
+
+type OnRead = Callable[[Literal["wait", "resume"]], None]
+type OnFailure = Callable[[KvorumError], Awaitable[bool]]
+
+WATCH_RANGES_MAX: Final = 100
+"""Ranges about whose changes a node can be asked at once."""
+
+FIND_CONFLICT_S: Final = 1.0
+"""How long to look for the key of a conflict that is reported."""
+
+FIRST_READS_MAX: Final = 8
+"""Reads remembered to find out what a transaction collides on."""
+
+_OF_THE_NEWEST: Final = {
+    "snapshotGet": "get",
+    "snapshotGetRange": "getRange",
+    "getMany": "getMany",
+    "getKeys": "getKeys",
+}
+"""For each method that reads at a version, the one that reads the same of the newest state."""
+
+
+class Reader:
+    """It knows nothing of the transaction's writes."""
+
+    def __init__(self, caller: Caller, timeout_s: float | None, contender: Contender | None) -> None:
+        self._caller, self._timeout_s, self._contender = caller, timeout_s, contender
+        self.version: int | None = None
+        self.conflicts = ConflictSet()
+        self.first_reads: list[Read] = []
+        self.failure: KvorumError | None = None
+        """Why the transaction cannot commit any more, or did not."""
+        self.on_read: OnRead | None = None
+        self.on_failure: OnFailure | None = None
+        self.asking: set[object] = set()
+        """Reads whose answer has not come yet."""
+        self._all_read: asyncio.Future[None] | None = None
+        """Set while the commit waits for them."""
+        self._skips_quorum = False
+        """Whether the first read may ask the leader alone."""
+        self.is_unconfirmed = False
+        """Whether it did, and neither a quorum nor the commit has vouched for the reads since."""
+        self._is_outdated = self._has_unchecked_reads = False
+
+    async def fix_version(self) -> int:
+        """Return the read version; ask for one if there is none yet."""
+        if self.version is None:
+            # Two reads may start at once; the first answer counts for both.
+            # Safety: the node's own level may be `local`, and no commit checks a transaction that only reads.
+            reply = await self.ask("getReadVersion", {"consistency": "read_index", "with_history": True})
+            self._caller.nodes.note_history(reply.history)
+            if self.version is None:
+                self.version = int(reply.read_version)
+                self._caller.news += 1
+        return self.version
+
+    async def read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+        """Do `ask` at the read version. The first read asks for the newest state; its reply brings that version."""
+        if self.version is None:
+            skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
+            level = "leader" if skips else "read_index"
+            reply = await self.ask(_OF_THE_NEWEST[method], fields | {"consistency": level}, family)
+            if reply is not None:
+                self._adopt(reply.read_version, unconfirmed=skips)
+                # Safety: of reads that began at once, those that show another moment than the first answer ask again.
+                if reply.read_version == self.version:
+                    return reply
+        return await self.ask(method, fields | {"read_version": await self.fix_version()}, family)
+
+    def _adopt(self, version: int, *, unconfirmed: bool) -> None:
+        # Safety: an unchecked read may have begun while the first read was under way.
+        if self.version is None and not (unconfirmed and self._has_unchecked_reads):
+            self.is_unconfirmed, self.version = unconfirmed, version
+
+    async def ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+        """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
+        if self.on_read is not None:
+            self.on_read("wait")
+        read = object()
+        try:
+            self.asking.add(read)
+            while True:
+                try:
+                    reply = await self._caller.call(method, fields, timeout_s=self._timeout_s)
+                    break
+                except KvorumError as problem:
+                    if self.on_failure is None or not await self.on_failure(problem):
+                        raise
+            self.asking.discard(read)  # inside the `try` too, since a signal's handler may raise at any line
+        except KvorumError as problem:
+            if means_unknown_family(problem, family):
+                return None
+            self.failure = self.failure or problem
+            raise
+        finally:
+            self.asking.discard(read)
+            if not self.asking and self._all_read is not None and not self._all_read.done():
+                self._all_read.set_result(None)
+            if self.on_read is not None:
+                self.on_read("resume")
+        return reply
+
+    async def stored(self, key: bytes, family: str | None) -> bytes | None:
+        """The value of a key at the read version."""
+        reply = await self.read("snapshotGet", {"key": key, "column_family": family}, family)
+        return reply.value if reply is not None and reply.found else None
+
+    async def begin_read(self, read: Read) -> None:
+        """Note what the transaction depends on; the first of it may have to wait for others of this client."""
+        if self._contender is not None and len(self.first_reads) < FIRST_READS_MAX:
+            self.first_reads.append(read)
+            if self.version is None:
+                await self._contender.before_read(read, self.on_read)
+
+    async def await_answers(self) -> None:
+        """Wait until no read is under way."""
+        while self.asking:
+            self._all_read = asyncio.get_running_loop().create_future()
+            await self._all_read
+
+    # --- reads without a quorum ---------------------------------------------------------------------------------------
+
+    def runs(self, function: object, *, may_skip_quorum: bool) -> None:
+        """Decide by the habit of a function whether its first read skips the quorum."""
+        assert self._contender is not None, "it is one of `Attempts`"
+        is_doubted = self._contender.runs(function).doubt or self._contender.conflicts
+        self._skips_quorum = may_skip_quorum and not is_doubted and len(self._caller.nodes.topology.members) > 1
+
+    def note_outcome(self, *, has_committed: bool) -> None:
+        """Add the end of the last attempt to that habit."""
+        if self._contender is not None and self.version is not None:
+            # On a contended key, a quicker first read would let the winner win again and again.
+            is_plain = has_committed and not (self._has_unchecked_reads or self._contender.conflicts)
+            self._contender.habit.note_run(is_plain=is_plain)
+            if has_committed:
+                self._contender.won(self.first_reads)
+
+    async def before_unchecked_read(self) -> None:
+        """From now on, only a version that a quorum has confirmed will do."""
+        self._skips_quorum, self._has_unchecked_reads = False, True
+        await self.confirm()
+
+    async def confirm(self) -> None:
+        """Move on to a version that a quorum has confirmed; raises ConflictError unless the reads hold there too."""
+        if not self.is_unconfirmed:
+            return
+        reply = await self.ask("getReadVersion", {"consistency": "read_index"})
+        newest = int(reply.read_version)
+        # Safety: no watch tells of a key that has expired and is not deleted yet.
+        if (reply.backlog_version or 0) > (self.version or 0):
+            self._settle(newest, holds=False)
+        else:
+            self._settle(newest, holds=newest == self.version or await self._is_unchanged_until(newest))
+
+    def _settle(self, version: int, *, holds: bool) -> None:
+        if not self.is_unconfirmed:  # another task was quicker
+            return
+        if not holds:
+            problem = ConflictError("what this transaction has read may have been written since; start it again")
+            self._is_outdated, self.failure = True, self.failure or problem
+            raise problem
+        self.version, self.is_unconfirmed = version, False
+        self._caller.news += 1
+
+    async def _is_unchanged_until(self, version: int) -> bool:
+        spans = self._spans()
+        reply = await self._first_change(spans) if len(spans) <= WATCH_RANGES_MAX else None
+        if self.asking or spans != self._spans():  # another task has read meanwhile, at the old version
+            return False
+        return reply is not None and not reply.events and reply.resume_version >= version
+
+    async def was_outdated(self, problem: BaseException) -> bool:
+        """Whether the error of an attempt without a known commit may be due to outdated reads."""
+        failure = self.failure
+        if failure is not None and not failure.outcome_known:
+            return False
+        if failure is None or not failure.transient:
+            with contextlib.suppress(ConflictError):
+                await self.confirm()
+        elif not (isinstance(problem, KvorumError) and problem.transient):
+            # The function has caught the failure, and may have judged by its earlier reads.
+            self._is_outdated |= self.is_unconfirmed
+        return self._is_outdated
+
+    # --- what has changed since ---------------------------------------------------------------------------------------
+
+    async def find_conflict(self) -> bytes | None:
+        """The first key of the conflict set that a watch reports as changed."""
+        reply = await self._first_change(self._spans()[:WATCH_RANGES_MAX])
+        events = () if reply is None else reply.events or ()
+        key: bytes | None = next((event.key for event in events if event.type != "clear"), None)
+        return key
+
+    def _spans(self) -> list[Read]:
+        keys, ranges = self.conflicts.normalised()
+        return [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
+
+    async def _first_change(self, spans: list[Read]) -> Any:
+        """A watch's reply with the first commit to them since the read version; None if there is no reply soon."""
+        fields = watch_request([(begin, end, family) for family, begin, end in spans], self.version, 0, limit=1)
+        try:
+            return await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
+        except KvorumError as problem:
+            pass_on(problem)
+            return None
+
+
+def means_unknown_family(problem: KvorumError, family: str | None) -> bool:
+    """
+    Tell a family that did not exist at the read version, which is simply empty, from a request that is wrong.
+
+    The contract answers both with INVALID_ARGUMENT; a name of legal length in a read at a version that the server gave
+    leaves only the former.
+    """
+    return problem.code == "INVALID_ARGUMENT" and bool(family)
