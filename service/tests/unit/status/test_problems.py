@@ -65,7 +65,7 @@ def test_what_is_no_problem(pages):
 
 
 def test_all_voters_on_one_machine_are_a_problem():
-    """The page is as 0.12.0 writes it, which calls no place critical then."""
+    """That holds although the page calls no place critical."""
     (problem,) = found(page(kubernetes=spread("machine", a=[0, 1, 2])))
 
     assert problem.text == "all voters share the machine a. If that machine fails, the cluster loses its quorum"
@@ -91,7 +91,7 @@ def test_more_replicas_are_not_advised_for_low_ordinals():
 
 
 def test_stopping_pod_names_the_pod_that_it_waits_for():
-    """The page of 0.12.0 names no namespace."""
+    """The advice does without a namespace if the page names none."""
     pod = {"pod": "kv-2", "missing_pods": ["kv-1"], "stop_deadline": "14:05"}
     _, down, stopping = found(page(members=seats({}, DOWN)), page(2, stopping=True, kubernetes=pod))
 
