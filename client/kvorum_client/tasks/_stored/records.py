@@ -36,6 +36,7 @@ class Record(TypedDict, total=False):
     priority: int
     state: str
     arguments: str | Literal[True]
+    json: Literal[True]
     enqueued: float
     due: float
     keep: float
@@ -362,7 +363,7 @@ class JobInfo:
         if stored is None:
             msg = f"this listing has no room for the {part} of job {self.id}: call app.job(id).info()"
             raise ValueError(msg)
-        codec = self._codec
+        codec = codec_named("json") if part == "arguments" and "json" in self._record else self._codec
         if type(codec).__module__.startswith("kvorum_client."):
             name = {b"[": "json", b"\x81": "cbor", b"\x82": "cbor", b"\xd9": "cbor"}.get(stored[:1])
             codec = codec if name is None else codec_named(name)

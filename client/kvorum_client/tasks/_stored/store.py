@@ -30,7 +30,7 @@ from kvorum_client.tasks._stored.records import (
     WorkerInfo,
     attempts_begun,
 )
-from kvorum_client.toolkit import KEY_TTL, encode_value
+from kvorum_client.toolkit import KEY_TTL, codec_named, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -146,7 +146,9 @@ class Store(schema.Keys):
         record = cast("Record", {name: dead.get(name) for name in ("queue", "priority", *copied)})
         record |= {"id": job_clock.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
         record |= {"enqueued": now, "due": now, "keep": KEEP_S}
-        return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
+        if (codec := self.codec) is codec_named("bytes"):  # the command and the console don't know the program's
+            codec, record["json"] = codec_named("json"), True
+        return self.attach(tr, record, "arguments", encode_value(codec, hook, [[dead["id"]], {}]))
 
     def write(self, tr: Transaction, record: Record) -> None:
         """Store a record and its entry. Only `move` may change its state."""

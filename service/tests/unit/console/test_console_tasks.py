@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import pickle
+from types import SimpleNamespace
+
 import pytest
 
 import kvorum
@@ -39,6 +43,21 @@ async def test_jobs_workers_and_schedules_are_listed_and_changed(db, page):
         assert (stats.paused, stats.waiting, stats.dead, stats.running) == (True, 4, 0, 0)
         assert (await page.ask("job", app=APP, id=ids["dead"]))["job"] is None
         assert (await page.ask("schedules", app=APP))["rows"] == []
+
+
+@pytest.mark.parametrize("codec", ["json", "cbor", SimpleNamespace(encode=pickle.dumps, decode=pickle.loads)])
+async def test_change_of_an_expired_job_enqueues_a_hook_that_the_program_can_read(db, page, codec):
+    """The console does not know the program's codec."""
+    app = kvorum.Tasks((db / "shop").with_codec(codec))
+    app.on_failure(lambda job: job, name="hook")
+    late = app.task(name="late")(lambda: None).using(expires=0.001)
+    jobs = [await late.aenqueue(), await late.aenqueue()]
+    await asyncio.sleep(0.01)
+    for name, job in zip(("retry-jobs", "cancel-jobs"), jobs, strict=True):
+        await page.ask(name, app=APP, ids=job.id)
+    assert [(await job.ainfo()).state for job in jobs] == ["waiting", "cancelled"]
+    hooks = [each for each in await app.queue("default").ajobs("waiting") if each.task != "late"]
+    assert [each.arguments for each in hooks] == [([job.id], {}) for job in jobs]
 
 
 async def test_pages_hold_each_job_once_and_a_filter_looks_beyond_one(db, page):
