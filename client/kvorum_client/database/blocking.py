@@ -17,7 +17,7 @@ from kvorum_client.database.opening.embedded import EmbeddedClient, is_thread_of
 from kvorum_client.database.opening.loop_thread import loop_thread
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
-from kvorum_client.database.transactions.running import running
+from kvorum_client.database.transactions.running import call_running
 from kvorum_client.database.values.codecs import decode_keys, decode_page, decode_value, encode_pairs, encode_value
 from kvorum_client.database.values.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.values.selection import Selection
@@ -393,8 +393,8 @@ class Database:
         try:
             while True:
                 try:
-                    with running(tr := Transaction(transaction, thread)):
-                        result = body(tr)
+                    tr = Transaction(transaction, thread)
+                    result = call_running(tr, body, tr)
                     _must_have_run(body, result)
                     if transaction.client.has_open_steps:
                         thread.call(transaction.client.await_steps())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import inspect
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
@@ -13,7 +12,7 @@ from kvorum_client.database.blocking import Database
 from kvorum_client.database.locks.blocking import Lock
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
-from kvorum_client.database.transactions.running import running
+from kvorum_client.database.transactions.running import call_running
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
@@ -98,8 +97,7 @@ class Bridge:
                 Transaction(a, OneAtATime(self.thread)) if isinstance(a, AsyncTransaction) else a for a in arguments
             ]
             tr = next((each for each in given if isinstance(each, Transaction)), None)
-            with contextlib.nullcontext() if tr is None else running(tr):
-                result = function(*given)
+            result = function(*given) if tr is None else call_running(tr, function, *given)
             if inspect.iscoroutine(result) or inspect.isgenerator(result):
                 result.close()
                 msg = f"{function!r} is async or a generator: pass an ordinary function, or use connect_async"

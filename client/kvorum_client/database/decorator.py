@@ -12,7 +12,7 @@ from kvorum_client.database.blocking import Database
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import Transaction
 from kvorum_client.database.transactions.pending import joined_step
-from kvorum_client.database.transactions.running import running
+from kvorum_client.database.transactions.running import call_running
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -78,8 +78,8 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
             if isinstance(argument, AsyncTransaction):
                 return _join_async(argument, functools.partial(_call_with, function, place, arguments, options))
             if isinstance(argument, Transaction):
-                with running(argument):  # a thread of a pool inherits none
-                    return argument._step(functools.partial(_call_with, function, place, arguments, options))  # noqa: SLF001 - of this package
+                call = functools.partial(_call_with, function, place, arguments, options)
+                return call_running(argument, argument._step, call)  # noqa: SLF001 - a thread of a pool inherits none
             if isinstance(argument, Database | AsyncDatabase):
                 return _run(argument, function, place, arguments, options)
         msg = f"{function.__qualname__} is a transaction: call it with a database or a transaction"

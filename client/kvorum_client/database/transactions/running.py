@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 from kvorum_client.errors import TransactionClosedError
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 WAY_OUT: Final = "to act whether or not a running transaction commits, write `with kvorum.outside_transaction():`"
 
@@ -27,9 +27,23 @@ class _Call:
 _present: Final[ContextVar[_Call | None]] = ContextVar("the call of a transaction's function", default=None)
 
 
+def call_running[T](tr: Any, function: Callable[..., T], *arguments: Any) -> T:
+    """Call a blocking function with ``tr`` as the running transaction. No signal's handler can skip the way back."""
+    before, call = _present.get(), _Call(tr)
+    try:
+        _present.set(call)
+        result, call.tr = function(*arguments), None
+        _present.set(before)
+        return result  # noqa: TRY300 - a handler may raise at any line
+    except BaseException:
+        call.tr, call.has_raised = None, True
+        _present.set(before)
+        raise
+
+
 @contextlib.contextmanager
 def running(tr: Any) -> Iterator[None]:
-    """Make ``tr`` the running transaction of a block."""
+    """The same for a block. A handler that raises in ``__enter__`` or ``__exit__`` leaves it to the collector."""
     before, call = _present.get(), _Call(tr)
     try:
         _present.set(call)

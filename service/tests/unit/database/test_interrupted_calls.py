@@ -176,6 +176,29 @@ def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     assert len(struck) > 100
 
 
+def test_no_transaction_stays_running_while_the_program_keeps_the_exception(db):
+    """Its traceback holds all frames, so nothing may wait for the garbage collector."""
+    joined, struck, kept = kvorum.transactional(lambda tr: tr.set("copy", 1)), {}, []
+
+    def handler(frame):
+        is_near = frame.f_code.co_filename.endswith(("contextlib.py", "transactions/running.py"))
+        if is_near and is_new(frame, struck):
+            kept.append(AlarmError("time is over"))
+            raise kept[-1]
+
+    def is_interrupted():
+        before = len(kept)
+        with contextlib.suppress(AlarmError):
+            traced(partial(db.run, joined), handler, struck)
+        assert given_or_running(None) is None
+        return len(kept) > before
+
+    with manual_collections():
+        while in_thread(is_interrupted):
+            pass
+    assert len(kept) > 3
+
+
 @pytest.mark.parametrize("alarm", [json.JSONDecodeError("bad", "", 0), UnicodeDecodeError("utf-8", b"", 0, 1, "bad")])
 def test_exception_of_a_parser_in_a_handler_does_not_turn_text_into_a_counter(db, alarm):
     """Eight bytes are a counter if they are no JSON, and a handler that reads a file may fail in the same way."""
