@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import unicodedata
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.console import tree
@@ -70,8 +71,13 @@ def _name(steps: Sequence[tree.Step]) -> str:
     return "".join(step.name + "/" * (step.is_folder and step.type != "raw") for step in steps)
 
 
+def folded(text: str) -> str:
+    """Without case and accents: an accent has two spellings that look alike, and the lower case of İ gains one."""
+    return re.sub(r"[\u0300-\u036f]", "", unicodedata.normalize("NFD", text.casefold()))
+
+
 def _bare(name: str) -> str:
-    return "/".join(map(str.strip, name.casefold().translate(_MARKS).split("/")))
+    return "/".join(map(str.strip, folded(name).translate(_MARKS).split("/")))
 
 
 def _matches(key: bytes, folder: tree.Folder, above: str, text: str, packed: bytes) -> bool:

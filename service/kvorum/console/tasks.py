@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import tree, values
 from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
+from kvorum.console.search import folded
 from kvorum_client._jobs.tracebacks import headline
 from kvorum_client.tasks.inspection import COUNTED, SCANNED, STATES, Inspection, is_held, is_of_task
 from kvorum_client.tuples import unpack
@@ -130,7 +131,7 @@ async def count(question: Question, store: Inspection, tr: Transaction) -> dict[
 @_in_transaction
 async def jobs(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
     """A page of a queue's jobs in one state, perhaps only those of a task, or those that hold a text."""
-    queue, state, text = question.text("queue"), question.text("state"), question.text("text").casefold()
+    queue, state, text = question.text("queue"), question.text("state"), folded(question.text("text"))
     if state not in STATES:
         invalid("There is no such state.")
     rows: list[dict[str, Any]] = []
@@ -142,7 +143,7 @@ async def jobs(question: Question, store: Inspection, tr: Transaction) -> dict[s
             if task and not is_of_task(each, task):
                 continue
             arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
-            if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
+            if text in folded(f"{each.task}\n{arguments}\n{each.error or ''}"):
                 rows.append(_listed(question, each))
         if after is None or len(rows) >= JOBS_MAX:
             break

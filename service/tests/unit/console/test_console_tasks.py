@@ -61,7 +61,7 @@ async def test_change_of_an_expired_job_enqueues_a_hook_that_the_program_can_rea
 
 
 async def test_pages_hold_each_job_once_and_a_filter_looks_beyond_one(db, page):
-    """The filter ignores case."""
+    """The filter ignores case and accents."""
     task = kvorum.Tasks(db / "shop").task(name="greet")(lambda name: name)
 
     async def fill(tr):
@@ -74,7 +74,7 @@ async def test_pages_hold_each_job_once_and_a_filter_looks_beyond_one(db, page):
         listed += [row["id"] for row in found["rows"]]
 
     assert listed == ids
-    assert [row["id"] for row in (await page.ask("jobs", **asked, text="name 119"))["rows"]] == ids[-1:]
+    assert [row["id"] for row in (await page.ask("jobs", **asked, text="náme 119"))["rows"]] == ids[-1:]
 
 
 @pytest.mark.parametrize("name", REQUESTS + CHANGES)

@@ -125,6 +125,9 @@ async def test_search_finds_a_key_by_the_name_that_is_shown(page, db) -> None:
         assert names(await page.ask("search", folder=folder("shop"), text=text)) == ["42/'end '"], text
     for text, expected in (("a//b", ["a//b"]), ("IT'S ", ["it's"]), ('"', []), ("shop", []), ("shop/", [])):
         assert names(await page.ask("search", folder=folder("shop"), text=text)) == expected, text
+    await db.set_many({("town", "İzmir"): 1, ("town", "Ni\u0302mes"): 1, ("town", "Köln"): 1})
+    for text, expected in (("izmir", "İzmir"), ("Nîmes", "Ni\u0302mes"), ("KO\u0308LN", "Köln")):
+        assert names(await page.ask("search", folder=folder("town"), text=text)) == [expected], text
     for place in ("", "r" + b"raw/".hex()):
         found = await page.ask("search", folder=place, text="raw/dir/")
         assert found["rows"][-1]["path"][-1]["key"] == b"raw/dir/".hex()
