@@ -188,5 +188,5 @@ def _refusal(problem: KvorumError) -> RefusedError:
     if problem.code == "NOT_LEADER":
         return RefusedError("unavailable", "This node passes no changes on. Make them in the console of the leader.")
     if isinstance(problem, UnavailableError | ClientClosedError | ConnectionLostError):
-        return RefusedError("unavailable", "The cluster does not answer this now; it may have no quorum.")
+        return RefusedError("unavailable", "The cluster could not serve this request; it may have had no quorum.")
     return RefusedError("invalid", text)

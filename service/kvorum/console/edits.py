@@ -53,7 +53,7 @@ def _stays_readable(question: Question, present: bytes, value: bytes) -> None:
     form = values.shown(present, question.cbor)["form"]
     if form in {"json", "cbor"} and form != question.text("form") and not question.get("any_form", bool):
         if (typed := values.shown(value, question.cbor))["form"] != form:
-            msg = f"This key holds {form.upper()}, and what you typed is no {form.upper()}. Nothing was written."
+            msg = f"This key holds {form.upper()}, and what you typed would not be stored as that. Nothing was written."
             raise RefusedError("form", msg)
         values.stored(form, typed["forms"][form], question.cbor)
 

@@ -76,7 +76,7 @@ function written(version) {
 }
 
 /** What a value has changed. The oldest one shows the fields that its successor has changed. */
-const differs = (values, place) => values[place].differs || values[place - 1]?.was;
+const differs = (values, place) => values[place].differs ?? values[place - 1]?.was;
 
 function historyCard(page, { value, history }) {
   if (!history) return card("History", null, h("p.muted.loading", "Loading…"));

@@ -51,8 +51,11 @@ export async function ask(name, fields = {}, token = state.token) {
 
 const UNKNOWN = { code: "unknown", text: `${location.host} did not say whether this was done. Look before you try again.` };
 
-/** Ask for a change. If no answer comes, it may have been made all the same. */
-export const write = (name, fields) => ask(name, fields).catch((error) => Promise.reject(error === NO_SERVER ? UNKNOWN : error));
+/** Ask for a change, which ends the notice of the one before. If no answer comes, it may have been made all the same. */
+export function write(name, fields) {
+  state.notice = "";
+  return ask(name, fields).catch((error) => Promise.reject(error === NO_SERVER ? UNKNOWN : error));
+}
 
 /** Something that is asked for again and again: its latest `data` outlasts an `error`, and is stale then. */
 export function resource(load) {

@@ -158,15 +158,21 @@ def test_json_stays_readable_and_its_history_shows_what_differs(ops, db, open_ke
     db.set("k", order | {"status": "open", "paid": 0})
     open_key()
     expect(ops.rows).to_have_count(1)
-    db.set("k", order | {"status": "sent", "paid": 0})
+    for _ in range(2):  # the second write changes nothing, and must not borrow the change of the next one
+        db.set("k", order | {"status": "sent", "paid": 0})
     db.set("k", order | {"status": "delivered", "paid": 1250})
-    differences = ['"status":"delivered" "paid":1250', '"status":"sent"', '"status":"open"']
+    beginning = re.compile(r'^\{"customer"')
+    differences = ['"status":"delivered" "paid":1250', beginning, '"status":"sent"', '"status":"open"']
     expect(ops.rows.locator(".preview")).to_have_text(differences)
     assert ops.rows.locator(".preview").evaluate_all("(all) => all.every((it) => it.scrollWidth <= it.clientWidth)")
 
     ops.button("Text").click()
     ops.button("Edit").click()
-    for text, why in (("[1e999]", "could not store"), ('{"a":1,"a":2}', "more than once"), ("plain", "holds JSON")):
+    for text, why in (
+        ("[1e999]", "could not store"),
+        ('{"a":1,"a":2}', "more than once"),
+        ("plain", "not be stored as"),
+    ):
         ops.field("Value").fill(text)
         ops.button("Save").click()
         ops.shows(why)
@@ -175,6 +181,13 @@ def test_json_stays_readable_and_its_history_shows_what_differs(ops, db, open_ke
     ops.button("Save").click()
     ops.shows("Saved.")
     assert db.with_codec("bytes").get("k") == b"plain"
+
+    ops.shows("Size5 B")
+    ops.button("Hex").click()
+    ops.edit("no hex")
+    ops.button("Save").click()
+    ops.shows("Hex needs two digits")
+    assert not ops.page.get_by_text("Saved.").count()
 
 
 def test_a_save_whose_answer_is_lost_is_not_blamed_on_somebody(ops, db, open_key):

@@ -67,7 +67,7 @@ def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root,
     search.log_in("shop")
     search.page.goto(search.address + "#/keys?text=price")
     for tab in (cluster, search):
-        tab.shows("it may have no quorum")
+        tab.shows("it may have had no quorum")
     keys.shows("What you see is stale")
     expect(keys.header).to_contain_text("No quorum")
     expect(keys.cell("price", "Value")).to_have_text("6")

@@ -63,6 +63,7 @@ def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root,
         ops.page.get_by_label("Select all").check()
         inspect("jobs", f"ValueError: {MARKUP}")
         expect(ops.main).not_to_contain_text("second line")
+        assert ops.rows.locator(".preview.critical").evaluate("(it) => it.scrollWidth <= it.clientWidth")
         ops.follow(MARKUP)
         inspect("job", "Traceback")
         ops.button("Retry").click()
