@@ -25,22 +25,20 @@ def missing_in_readme(*phrases):
 
 def test_readme_has_the_current_figures_of_speed():
     """New figures in docs/performance.md leave no old ones in the README."""
-    peak, *_ = rows("performance.md", "writes a second |")
-    lasting, *_ = rows("performance.md", "writes a second, on average")
+    peak, *_ = rows("performance.md", "writes a second, on average")
     killed, frozen = rows("performance.md", "is killed")
     performance = (ROOT / "docs/performance.md").read_text(encoding="utf-8")
     to_etcd, to_redis, _ = re.findall(r"\| \*\*([\d.]+)\*\*", performance)  # the geometric means
-    _, page, crowded_page, durable_page, _ = map(median, rows("performance.md", "a page |")[0])
+    _, page, _, durable_page, _ = rows("performance.md", "a page |")[0]
     celery_rate, celery_time, *_ = (row[3] for row in rows("performance.md", "tasks a second, from a backlog"))
     ratios = [median(row[-1]) for row in rows("performance.md", "tasks a second")]
     rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
 
     assert not missing_in_readme(
-        f"**{median(peak[3])} times the rate** ({peak[1]} a second)",
-        f"{'the same rate' if lasting[3] == '1.0' else f'{lasting[3]} times the rate'} ({lasting[1]} a second)",
+        f"{median(peak[3])} times the rate ({peak[1]} a second)",
         f"etcd: {killed[2]}, or {frozen[2]} | {killed[1]}, or {frozen[1]}",
         f"{to_etcd} times etcd's rate, and {to_redis} of Redis's",
-        f"{page} of the rate ({crowded_page} with four processes), or {durable_page} with the durable cache",
+        f"{page.replace(' ', ' of the rate ', 1)}, or {median(durable_page)} with the durable cache",
         f"{median(celery_rate)} of the rate; one task takes {median(celery_time)} times as long",
         f"{rates} times the rate; one task takes {latencies} times as long",
     )
