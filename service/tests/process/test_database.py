@@ -463,6 +463,24 @@ async def test_reads_that_nobody_awaits_are_refused() -> None:
         assert await db.run(together) == [1, 2]
 
 
+@pytest.mark.parametrize("is_cancelled", [False, True])
+async def test_tasks_of_a_transactions_calls_can_be_printed(*, is_cancelled: bool) -> None:
+    """In its debug mode, asyncio prints each slow task, and an error there would end the loop."""
+
+    async def printed(tr: kvorum.AsyncTransaction) -> list[Any]:
+        tasks = [asyncio.create_task(call) for call in (tr.get("x"), tr.set_if_absent("y", 2))]
+        for task in tasks if is_cancelled else ():
+            task.cancel()
+        assert repr(tasks).count("coro=") == 2
+        await asyncio.wait(tasks)
+        assert repr(tasks).count("coro=") == 2
+        return [task.result() for task in tasks if not task.cancelled()]
+
+    async with kvorum.connect_async("memory:") as db:
+        await db.set("x", 1)
+        assert await db.run(printed) == ([] if is_cancelled else [1, True])
+
+
 async def test_block_is_cancelled_when_its_lease_has_ended(tmp_path: Path) -> None:
     """Somebody revoked it: the holder hears of it with the next renewal, and its work ends there."""
     async with kvorum.connect_async(f"file:{tmp_path}/data") as db:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import inspect
@@ -24,12 +25,15 @@ class Pending[T](Coroutine[Any, Any, T]):
     Python's own are true, so ``tr.get("leader") or tr.set("leader", "a")`` would write nothing and say nothing.
     """
 
-    __slots__ = ("_work",)
+    __slots__ = ("_has_run_as_task", "_work")
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
         self._work = work
+        self._has_run_as_task = False
 
     def __bool__(self) -> bool:
+        if self._has_run_as_task or _has_task(self):
+            return True  # asyncio asks this when it prints a task
         self._work.close()
         msg = "a read of a transaction was used without await: write an async def, and in it `await tr.get(...)`"
         raise TypeError(msg)
@@ -44,10 +48,12 @@ class Pending[T](Coroutine[Any, Any, T]):
 
     def send(self, value: Any) -> Any:
         """Do what a coroutine does, as do the next two: `asyncio.create_task` uses them."""
+        self._has_run_as_task = True
         return self._work.send(value)
 
     def throw(self, *problem: Any) -> Any:
         """Raise an exception in it."""
+        self._has_run_as_task = True
         return self._work.throw(*problem)
 
     def close(self) -> None:
@@ -55,11 +61,19 @@ class Pending[T](Coroutine[Any, Any, T]):
         self._work.close()
 
 
+def _has_task(work: object) -> bool:
+    try:
+        return any(task.get_coro() is work for task in asyncio.all_tasks())
+    except RuntimeError:  # no loop runs
+        return False
+
+
 class MayBeAwaited[T](Pending[T]):
     """A check that the commit makes anyway. Its coroutine is made on demand, so Python does not warn without await."""
 
     def __init__(self, check: Callable[[], Coroutine[Any, Any, T]]) -> None:
         self._check = check
+        self._has_run_as_task = False
 
     @functools.cached_property
     def _work(self) -> Coroutine[Any, Any, T]:  # type: ignore[override]
@@ -80,6 +94,7 @@ class Step[T](Pending[T]):
 
     def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool = False) -> None:
         self._work = work
+        self._has_run_as_task = False
         self._owns_view = owns_view
         self._transaction: Transaction | None = transaction
         """None once it has started."""
@@ -94,6 +109,7 @@ class Step[T](Pending[T]):
 
     def send(self, value: Any) -> Any:
         """Do what a coroutine does."""
+        self._has_run_as_task = True
         return self._started().send(value)
 
     def __getattr__(self, name: str) -> Any:
