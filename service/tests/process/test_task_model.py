@@ -215,8 +215,9 @@ class Meeting(Model):
         until(lambda: "hog" in self.lines("runs"))
         self.app.tasks["hog"].enqueue("arrival", ".").result(WAIT_S)
         (self.folder / "hog gate").touch()
-        hog.result(WAIT_S)
-        assert self.lines("runs").count("hog") == hog.info().starts == 1, "an arrival has restarted a job"
+        until(lambda: hog.info().state in FINISHED)
+        info, runs = hog.info(), self.lines("runs").count("hog")
+        assert (info.state, info.starts, runs) == ("done", 1, 1), "an arrival has interrupted a job"
 
     def stop(self, worker):
         """Once each running job stands at its gate, so that the real starts are certain."""
@@ -323,7 +324,7 @@ def test_features_meet_as_their_model_says(tmp_path, seed):
 
 
 FINDINGS = {
-    "arrival kills a busy job": "an arrival has restarted",
+    "arrival kills a busy job": "an arrival has interrupted",
     "deploy leaves no trace": "wrong starts",
     "stop becomes a result": "taken for a result",
     "long report fails its job": "a report or a soft timeout",
