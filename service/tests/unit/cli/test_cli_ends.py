@@ -129,7 +129,7 @@ def without(modules, *words, wheel=True, cwd=None):
         ("typer", ["serve"], "server"),
         ("typer", ["console"], "server"),
         ("typer", ["get", "k"], "cli"),
-        pytest.param("pydantic", ["version"], "cli", marks=pytest.mark.slow),
+        pytest.param("pydantic", ["check-config"], "server", marks=pytest.mark.slow),
     ],
 )
 def test_installed_without_an_extra_names_the_smallest(module, words, extra):
