@@ -59,6 +59,14 @@ def test_sound_copy_outlasts_other_faults(seed, algorithm):
     assert counted(seed, story.ANY, algorithm).faults[story.drawn_kinds(seed)[0]]
 
 
+def test_sound_copy_that_needs_a_snapshot_is_kept_in_a_dispute():
+    """It cannot lead, so the operator cannot rebuild the others from it."""
+    probes = counted(0, episodes.IN_DISPUTE, "raft").probes
+
+    assert probes[CopyProbe.REFUSED_IN_DISPUTE]
+    assert CopyProbe.HEALED not in probes
+
+
 def test_same_seed_gives_the_same_history():
     """The scan reads no real clock, and begins no real thread."""
     first, again = (counted(5, episodes.BESIDE_OUTVOTED, "raft") for _ in range(2))
