@@ -98,10 +98,12 @@ async def _repair(stage: Stage) -> bool:
     """Rebuild the unsound nodes from a sound one, as the manual says. Returns False if no copy is whole, by right."""
     world, judge = stage.world, stage.judge
     end = world.now() + 2 * SETTLED_S
-    while not (judge.has_given_up or world.losses.may_have_majority or _sound_copies_lack_writes(stage)):
+    while not (judge.has_given_up or world.losses.may_have_majority):
         if not stage.unsound and world.converged():
             return True
         if world.now() > end:
+            if _sound_copies_lack_writes(stage):
+                return False
             world.violated(f"the cluster does not heal; unsound: {stage.unsound}, voters: {world.members().voters}")
         await _take_next_step(stage)
         await stage.wait(world.converged, PATIENCE_S)
@@ -112,11 +114,14 @@ async def _repair(stage: Stage) -> bool:
 def _sound_copies_lack_writes(stage: Stage) -> bool:
     """In a dispute, each sound voter is behind the leader's log. Only a snapshot that lacks a key has the rest."""
     world = stage.world
-    if stage.judge.is_decided or (leader := world.leader()) is None:
+    leader = world.leader()
+    if stage.judge.is_decided or leader is None or not world.losses.affect(world.engine(leader.node_id)):
         return False
     machines = {process.node_id: process.consensus.standing.machine for process in world.alive}
     leading, sound = machines[leader.node_id], [machines.get(node_id) for node_id in stage.judge.sound_voters()]
-    return leading is not None and all(each is not None and each.last_index < leading.base_index for each in sound)
+    if leading is None or not sound:
+        return False
+    return all(each is not None and each.last_index < leading.base_index for each in sound)
 
 
 async def _take_next_step(stage: Stage) -> None:
