@@ -6,6 +6,7 @@ import os
 import re
 import subprocess
 import sys
+from importlib.metadata import requires
 from pathlib import Path
 
 import pytest
@@ -112,6 +113,11 @@ def test_value_from_a_closed_stdin_is_no_traceback():
     assert "Traceback" not in found.stderr
 
 
+IF_TYPER_NEEDS_PYDANTIC = pytest.mark.skipif(
+    not any(each.startswith("pydantic") for each in requires("typer")), reason="this typer does not use pydantic"
+)
+
+
 def without(modules, *words, wheel=True, cwd=None):
     """The exit code and the errors of a command that cannot import some modules."""
     code = (
@@ -129,6 +135,7 @@ def without(modules, *words, wheel=True, cwd=None):
         ("typer", ["serve"], "server"),
         ("typer", ["console"], "server"),
         ("typer", ["get", "k"], "cli"),
+        pytest.param("pydantic", ["version"], "cli", marks=[pytest.mark.slow, IF_TYPER_NEEDS_PYDANTIC]),
         pytest.param("pydantic", ["check-config"], "server", marks=pytest.mark.slow),
     ],
 )
