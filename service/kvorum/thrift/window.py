@@ -50,12 +50,14 @@ class Window:
     def note(self, entered: float, now: float, load: int) -> None:
         """A write is decided. ``load`` is the work that was in the log once the write had entered."""
         latency_s = now - entered
-        if entered < self._probed_at or latency_s <= 0:
+        if latency_s <= 0:
+            return
+        self.note_latency(latency_s)
+        if entered < self._probed_at:
             return
         if self._is_draining:
             self._is_draining, self._probed_at = False, now
             return
-        self.note_latency(latency_s)
         self.base_s = self._least_s
         queue_s = min(max(QUEUE_S_MIN, (GAIN - 1) * self.base_s), QUEUE_S_MAX)
         fitting = load * (self.base_s + queue_s) / latency_s

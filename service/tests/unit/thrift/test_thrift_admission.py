@@ -213,3 +213,14 @@ def test_window_keeps_the_processor_busy_and_the_queue_short(before_s, delay_s, 
 
     assert use > 0.9
     assert latency_s < 4 * delay_s + 0.03 * (nodes + 1)
+
+
+def test_first_writes_of_a_flood_show_the_base_latency():
+    """Only they meet no queue. Each write takes 20 ms of the processor, and the first one begins a probe."""
+    learner = window.Window()
+    for entered, now, load in (0.0, 0.02, 100), (0.02, 0.04, 100), (0.05, 0.15, 500):
+        learner.probe(now, now, load)
+        learner.note(entered, now, load)
+
+    assert learner.base_s == pytest.approx(0.02)
+    assert learner.size < window.FIRST_SIZE
