@@ -419,7 +419,7 @@ def test_segmented_log_failed_sync_of_a_new_segment_is_fatal(open_log: OpenLog, 
     log.append(entry(1))
     broken.set()
     index = 2
-    while not log.failures:
+    while not log.failures and len(log.files()) == 1:
         log.queue(entry(index, payload=bytes(900)))
         index += 1
         log.run_one()
