@@ -40,8 +40,8 @@ STORY_SEEDS: Final = 24
 FOCUSED_SEEDS: Final = 16
 """How many histories use the kinds of fault that the bug names, before the others."""
 
-HANG_S: Final = 30.0
-"""A piece of work that takes more processor seconds counts as hanging; normally it takes a few."""
+HANG_S: Final = 300.0
+"""A piece of work that takes more processor seconds counts as hanging. The longest histories take about 30."""
 
 TEXT_MAX: Final = 300
 
@@ -125,7 +125,7 @@ def transcripts(algorithm: str = DEFAULT) -> list[Work]:
 def look(work: Work) -> Catch | None:
     """Do one piece of work; returns what it noticed."""
     try:
-        with bounded(HANG_S if work.layer != "tests" else 10 * HANG_S):
+        with bounded(HANG_S):
             return _LOOKS[work.layer](work)
     except HangError as error:
         return Catch(work, str(error), _replay(work))
