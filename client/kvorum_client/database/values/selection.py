@@ -67,7 +67,7 @@ class Selection:
         self, read: Callable[..., AsyncIterator[list[T]]], *, limit: int | None, reverse: bool
     ) -> AsyncIterator[list[T]]:
         """The selected keys or pairs. ``read(begin, end, limit=, reverse=)`` gives those of one span."""
-        if not self._types:
+        if not self._types or limit == 0:
             return read(*self.stored, limit=limit, reverse=reverse)
         if limit is None:
             return self._by_value(read, self._space.range(self._start), None, reverse=reverse)
@@ -90,20 +90,38 @@ class Selection:
     async def _pages(self, read: Callable[..., Any], left: int, *, reverse: bool) -> AsyncIterator[list[Any]]:
         """Read the stored span, as long as its keys have the types of the bounds. Else go on by value."""
         low, high = self._space.range(self._start)
-        stands = False
-        async with contextlib.aclosing(read(*self.stored, limit=left, reverse=reverse)) as pages:
-            async for page in pages:
-                if not page:
-                    continue
-                first, last = _key(page[0]), _key(page[-1])
-                if not (stands := self._are_alike(first, last)):
-                    break
-                low, high = (low, last) if reverse else (last + b"\x00", high)
-                left -= len(page)
-                yield page
+        stands, is_first = False, self._last_key(reverse=reverse) is None
+        if not is_first or _common(spans := self.spans(), [self.stored]) == spans:
+            async with contextlib.aclosing(read(*self.stored, limit=left, reverse=reverse)) as pages:
+                async for page in pages:
+                    if not page:
+                        continue
+                    first, last = _key(page[0]), _key(page[-1])
+                    if not (stands := self._are_alike(first, last)):
+                        break
+                    low, high = (low, last) if reverse else (last + b"\x00", high)
+                    left -= len(page)
+                    yield page
         if not stands:
-            async for page in self._by_value(read, (low, high), left, reverse=reverse):
+            go_on = self._first_page if is_first else self._by_value
+            async for page in go_on(read, (low, high), left, reverse=reverse):
                 yield page
+
+    async def _first_page(
+        self, read: Callable[..., Any], rest: Span, left: int, *, reverse: bool
+    ) -> AsyncIterator[list[Any]]:
+        """A full page looks into every span. The next page no longer has both bounds, and would miss a type."""
+        seen: list[bytes] = []
+        for span in sorted(_common(self.spans(), [rest]), reverse=reverse):
+            async for page in read(*span, limit=left or 1, reverse=reverse):
+                seen += map(_key, page[:1])
+                if left:
+                    left -= len(page)
+                    yield page
+        found = self._types_of(seen)
+        if not left and any({(place, False), (place, True)} <= found for place, _ in self._types):
+            msg = "the keys between these bounds have both integers and floats, so pages would miss some: give no limit"
+            raise ValueError(msg)
 
     async def _by_value(
         self, read: Callable[..., Any], rest: Span, left: int | None, *, reverse: bool
@@ -118,22 +136,30 @@ class Selection:
 
     async def _resumes(self, read: Callable[..., Any], *, reverse: bool) -> bool:
         """Whether the read goes on after a stored key. Pages follow the stored order, or they would skip keys."""
-        if reverse and self._end is not None:
-            key = self._space.pack(self._end)
-        elif not reverse and self._begin is not None and _items(self._begin)[-1:] == (None,):
-            key = self._space.pack(self._begin)[:-1]
-        else:
+        key = self._last_key(reverse=reverse)
+        if key is None or not self._are_alike(key):
             return False
-        return self._are_alike(key) and any([page async for page in read(key, key + b"\x00", limit=1, reverse=False)])
+        return any([page async for page in read(key, key + b"\x00", limit=1, reverse=False)])
+
+    def _last_key(self, *, reverse: bool) -> bytes | None:
+        """The last key of the previous page, if a bound has the form of one."""
+        if reverse:
+            return None if self._end is None else self._space.pack(self._end)
+        if self._begin is not None and _items(self._begin)[-1:] == (None,):
+            return self._space.pack(self._begin)[:-1]
+        return None
 
     def _are_alike(self, *keys: bytes) -> bool:
         """Whether the keys show the type of each number in the bounds, and not the other one."""
+        found = self._types_of(keys)
+        return all((place, is_float) in found and (place, not is_float) not in found for place, is_float in self._types)
+
+    def _types_of(self, keys: Iterable[bytes]) -> set[tuple[int, bool]]:
         try:
-            found = {each for key in keys for each in _types(_parts(unpack(key, len(self._stem))))}
+            return {each for key in keys for each in _types(_parts(unpack(key, len(self._stem))))}
         except ValueError as problem:  # decoding that key raises it
             pass_on(problem)
-            return False
-        return all((place, is_float) in found and (place, not is_float) not in found for place, is_float in self._types)
+            return set()
 
 
 def _key(found: Any) -> bytes:

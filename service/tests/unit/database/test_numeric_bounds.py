@@ -95,6 +95,46 @@ def test_reads_without_a_limit_give_what_clear_deletes(db, shape):
         assert count == len(forwards) == len(before) - db.count("k"), bounds
 
 
+def paged(db, bounds, limit, reverse):
+    seen = []
+    while page := [*db.keys("k", limit=limit, reverse=reverse, **bounds)]:
+        seen += page
+        bounds = bounds | ({"end": page[-1]} if reverse else {"begin": (*page[-1], None)})
+    return seen
+
+
+@pytest.mark.parametrize(
+    ("names", "reverse"), [(["begin"], False), (["end"], False), (["begin", "end"], False), (["begin"], True)]
+)
+def test_pages_give_what_clear_deletes_or_are_refused(db, names, reverse):
+    """Only a range with both types is refused."""
+    chance, refused = random.Random(4), 0
+    for _ in range(80):
+        db.clear("k")
+        db.set_many({("k", number): 1 for number in chance.choices(NUMBERS, k=5)})
+        bounds, limit = {name: ("k", chance.choice(NUMBERS)) for name in names}, chance.choice([1, 2, 9])
+        selected = between(db.keys("k"), **bounds)
+        try:
+            seen = paged(db, bounds, limit, reverse)
+        except ValueError:
+            refused += 1
+            assert {type(number) for _, number in selected} == {int, float}, bounds
+            assert len(selected) >= limit
+        else:
+            assert set(map(repr, seen)) >= set(map(repr, selected)), (bounds, limit)
+    assert refused
+
+
+def test_page_that_holds_the_whole_range_has_both_types(db):
+    """Also in a transaction."""
+    db.set_many({("price", price): 1 for price in (10, 12.5, 15, 25)})
+    wanted, end = [("price", 10), ("price", 15), ("price", 12.5)], ("price", 20)
+    assert [*db.keys("price", end=end, limit=4)] == db.run(lambda tr: tr.keys("price", end=end, limit=4)) == wanted
+    assert [*db.keys("price", end=end, limit=0)] == []
+    with pytest.raises(ValueError, match="both integers and floats"):
+        db.run(lambda tr: tr.items("price", end=end, limit=2))
+
+
 def test_open_range_leaves_out_the_other_types_lower_keys(db):
     """All floats are stored after the bound."""
     db.set_many({("price", price): 1 for price in (5, 15, 0.5, 12.5)})
@@ -135,13 +175,19 @@ async def listed(items):
 
 @simulated
 async def test_page_that_finds_its_own_type_takes_one_request(site):
-    """Whichever bounds it has."""
+    """Only a first page takes another one, if the other type is stored outside of its bounds."""
     db, counter = await connect(site, "A")
     await db.set_many({("k", number): 1 for number in range(30)})
-    both = {"begin": ("k", 10), "end": ("k", 20)}
-    for bounds in both, {"begin": ("k", 10)}, {"end": ("k", 20)}, {"begin": ("k", 10, None)}:
-        assert await counter.of(listed(db.items("k", limit=50, **bounds))) == ["getRange"]
-        assert await counter.of(listed(db.keys("k", limit=50, **bounds))) == ["getKeys"]
+    after, end = {"begin": ("k", 10, None)}, {"end": ("k", 20)}
+    for bounds, count in (
+        (after, 1),
+        (after | end, 1),
+        ({"begin": ("k", 10)}, 1),
+        (end | {"reverse": True}, 1),
+        (end, 2),
+    ):
+        assert await counter.of(listed(db.items("k", limit=50, **bounds))) == ["getRange"] * count
+        assert await counter.of(listed(db.keys("k", limit=50, **bounds))) == ["getKeys"] * count
 
 
 @pytest.mark.parametrize("read", ["count", "items"])
