@@ -92,7 +92,7 @@ BUGS: Final = (
         "full node discards beside a minority",
         "A full node discards its data on the word of one other node.",
         "test_full_node_keeps_data_that_may_be_needed",
-        edit(_DISCARD, ("len(holders) < quorum", "not holders")),
+        edit(_DISCARD, ("max([quorum, *(each.quorum for each in voters)])", "1")),
     ),
     _bug_of_healing(
         "full node discards beside unread stores",
