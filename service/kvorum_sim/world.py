@@ -15,6 +15,7 @@ import zlib
 from collections import Counter
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NoReturn
+from unittest.mock import patch
 
 from kvorum.cluster.birth import Listed
 from kvorum.core.cluster import Configuration, Member
@@ -23,6 +24,7 @@ from kvorum.core.errors import ErrorCode, StorageFailedError
 from kvorum.core.life import first_index
 from kvorum.core.machine import Role
 from kvorum.core.operations import Consistency
+from kvorum_client.database.locks import aio
 from kvorum_sim.calls import DEADLINE_SLACK_S, Call, Violation
 from kvorum_sim.disk import LogDisk
 from kvorum_sim.edge import Clients
@@ -161,7 +163,9 @@ class World:
         # Little of a history is garbage before its end, and no finalizer may run at a moment that no seed decides.
         gc.disable()
         try:
-            return self.loop.run_until_complete(story)
+            # The name of the real process would change the bytes of a history.
+            with patch.object(aio, "holder_name", lambda: "a simulated program"):
+                return self.loop.run_until_complete(story)
         finally:
             gc.enable()
             self.loop.abandon()

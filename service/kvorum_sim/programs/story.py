@@ -10,7 +10,6 @@ from unittest.mock import patch
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import GrantLease
 from kvorum.statemachine.expiry import expiry
-from kvorum_client.database.locks import aio
 from kvorum_sim import nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.model import Reference
@@ -87,11 +86,7 @@ class Story:
         world = self._world
         world.start_all()
         await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
-        # The name of the real process would change the bytes of a history.
-        with (
-            patch.object(aio, "holder_name", lambda: "a simulated program"),
-            patch.object(logging.getLogger("kvorum"), "handle", lambda _: None),  # a failed task would undo `disabled`
-        ):
+        with patch.object(logging.getLogger("kvorum"), "handle", lambda _: None):  # a failed task would undo `disabled`
             programs = self._holders, self._sessions, self._copies, self._counters, self._workers, *self._guests
             await asyncio.gather(*(each.run() for each in programs), self._direct())
         await world.until(world.converged, within_s=ENDED_S, what="all nodes to agree")

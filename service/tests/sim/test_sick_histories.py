@@ -43,6 +43,14 @@ def test_leadership_and_calls_leave_a_leader_with_any_sickness(sickness, monkeyp
 
 
 @pytest.mark.extended
+def test_history_does_not_depend_on_the_machine(monkeypatch):
+    """A lock's value names its holder's host and process."""
+    first = examine(THREE_NODES, ("sick leader",))
+    monkeypatch.setattr("socket.gethostname", lambda: "h" * 63)
+    assert examine(THREE_NODES, ("sick leader",)).trace == first.trace
+
+
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [pytest.param(1197, id="the leader ends"), pytest.param(1037, id="two nodes return")])
 def test_healthy_node_stays_beside_a_peer_with_slow_links(seed, monkeypatch):
     """That peer's news are old, and it belongs to the swiftest quorum only while the others are gone."""
