@@ -17,6 +17,8 @@ if TYPE_CHECKING:
 
 
 clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
+blocking_clients: Final[weakref.WeakSet[KvorumClient]] = weakref.WeakSet()
+"""The clients of `connect`, which work on the background loop alone."""
 
 
 class OwnedClient(KvorumClient):
