@@ -10,9 +10,9 @@ from cluster.release import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
-COMMIT: Final = "3371840"
-"""That of 0.13.0."""
-CLUSTER_VERSION: Final = 10
+COMMIT: Final = "bca8837"
+"""That of 0.14.0."""
+CLUSTER_VERSION: Final = 11
 
 
 def unpack(folder: Path, *parts: str) -> Path:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kvorum_client.tables import *  # noqa: F403
     from kvorum_client.tasks import *  # noqa: F403
 
-__version__ = "0.14.0"
+__version__ = "0.15.0"
 _PACKAGES = (
     "kvorum_client.database",
     "kvorum_client.recipes",

@@ -147,6 +147,7 @@ class Running:
         ("0.14.0", True, [], "no way back"),
         ("0.14.0", True, [f"config.cluster.version_max={NEWEST}"], "no way back"),
         ("0.14.0", False, [], None),
+        ("0.15.0", False, [], None),
     ],
 )
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, pinned, values, said, tmp_path):

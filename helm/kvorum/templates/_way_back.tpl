@@ -21,11 +21,12 @@
 {{- $after := include "kvorum.podTemplate" $ | fromYaml -}}
 {{- $release := regexFind "[0-9]+\\.[0-9]+" $.Chart.AppVersion -}}
 {{- $ran := include "kvorum.wayBack.release" (list $before (dig "metadata" "labels" "app.kubernetes.io/version" "" $live)) -}}
-{{- $wasOpen := or (ne $ran $release) (include "kvorum.wayBack.pin" $before) -}}
+{{- $sameClusterVersion := list "0.14" $release -}}
+{{- $wasOpen := or (not (has $ran $sameClusterVersion)) (include "kvorum.wayBack.pin" $before) -}}
 {{- if and $wasOpen (eq (include "kvorum.wayBack.release" (list $after $release)) $release) -}}
 {{- with include "kvorum.wayBack.pin" $after -}}
-NOTE: the pin holds the cluster version at {{ . }}, so you can still return to the previous release. Removing the pin ends
-that, and enables the features of {{ $.Chart.AppVersion }} (docs/operations/upgrade.md#the-cluster-version).
+NOTE: the pin holds the cluster version at {{ . }}, so you can still return to a release of that version. Removing the pin ends
+that, and enables the newer features (docs/operations/upgrade.md#the-cluster-version).
 {{- else -}}
 WARNING: there is no way back. Once all pods have this upgrade, the cluster version rises, and an earlier image refuses
 the data. Do not use helm rollback (docs/operations/upgrade.md#roll-back).

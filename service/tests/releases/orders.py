@@ -126,6 +126,9 @@ def crash():
     doomed = named("cancelled", "echo").enqueue(0)
     named("follower of the cancelled", "ship", after=[doomed]).enqueue()
     doomed.cancel()
+    late = named("cancelled too late", "echo", expires=0.001).enqueue(0)
+    time.sleep(0.01)
+    kvorum.Tasks(app.db.with_codec("bytes")).job(late.id).cancel()  # as the command does: the hook's job has `json`
     app.delete_schedule("deleted")
     app.pause_schedule("declared")
     print(json.dumps(contents(app)), flush=True)

@@ -44,6 +44,7 @@ def built():
         kvorum.Leader("ana", 7),
         kvorum.LockHolder("ana", 7),
         kvorum.Page([{"id": 7}], "cursor"),
+        kvorum.Problem("duplicate", 7, ("email",), "record 3 has that value"),
         kvorum.Subspace(("shop", 7)),
         kvorum.Versionstamp(bytes(range(10)), 1),
         kvorum.WorkerInfo("7", "ana", ("default",), 2, 1.5, alive=True),

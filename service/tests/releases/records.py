@@ -1,4 +1,4 @@
-"""A user's program with tables and a feed, for releases from 0.13.0 on: python records.py URL."""
+"""A user's program with tables and a feed, for releases from 0.13.0 on: python records.py URL [TURN]."""
 
 # ruff: noqa: T201
 
@@ -6,8 +6,8 @@ import contextlib
 import json
 import os
 import sys
-from dataclasses import dataclass
-from datetime import date, datetime, timedelta
+from dataclasses import dataclass, field
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from uuid import UUID
@@ -90,6 +90,17 @@ class Price:
     cents: int
 
 
+@dataclass
+class Shelf:
+    id: int
+    tags: list[str]
+    codes: set[UUID]
+    sizes: list[Decimal] | None
+    opens: time
+    weight: float
+    stock: dict[str, int] = field(default_factory=dict)
+
+
 orders = kvorum.Table("order", Order, key="id")
 customers = kvorum.Table("customer", Customer, key="id")
 tickets = kvorum.Table("ticket", Ticket, key="id")
@@ -99,6 +110,10 @@ by_total, by_receipt, by_state = orders.index("total"), orders.index("receipt"),
 by_email, by_level = customers.index("email", unique=True), customers.index("level", "grace")
 by_card = customers.index("card.ends", "card.limit")
 by_seat, by_cents = tickets.index("seat", unique=True), prices.index("cents")
+shelves = kvorum.Table("shelf", Shelf, key="id")
+"""Since 0.14.0. Its indexes on lists give it format 2."""
+by_tag, by_code = shelves.index("tags[]", "weight"), shelves.index("codes[]", unique=True)
+by_size, by_opening = shelves.index("sizes[]"), shelves.index("opens")
 
 
 def order(number, kind=Order, line=Line, **more):
@@ -124,6 +139,17 @@ CUSTOMERS = [
         tags={"seen": [1, 2]},
     ),
 ]
+
+
+def shelf(number, turn=0):
+    """Each turn changes every indexed field. Tags repeat, some lists are empty or None, and weights may be whole."""
+    n = number + turn
+    tags, sizes = ["tea", "čaj", "tea"][: n % 4], [Decimal("1.50"), Decimal(n)] if n % 3 else None
+    codes = {UUID(int=1000 * number + 10 * turn + each) for each in range(n % 3)}
+    return Shelf(number, tags, codes, sizes, time(8 + n % 3, 30, microsecond=n % 2), n / 2, {"tea": n})
+
+
+SHELVES = [*map(shelf, range(8))]
 
 
 def write_orders(db):
@@ -190,10 +216,39 @@ def leave_a_feed(db):
     return positions
 
 
+def assert_shelves(db, stored):
+    """The table has these shelves, and each index finds exactly those with a value."""
+    assert shelves.page(db).items == stored
+    assert shelves.check(db) == []
+    for each in stored:
+        assert [by_code.get(db, code) for code in each.codes] == [each] * len(each.codes)
+        assert [by_tag.page(db, tag, each.weight).items for tag in each.tags] == [[each]] * len(each.tags)
+        assert by_opening.page(db, each.opens.isoformat()).items == [one for one in stored if one.opens == each.opens]
+        for size in each.sizes or ():
+            assert by_size.page(db, size).items == [one for one in stored if size in (one.sizes or ())]
+
+
+def take_turn(url, turn):
+    """Check the shelves of a turn, and write the next ones. Orders and customers are deleted and put back."""
+    with kvorum.connect(url) as root:
+        db = root / "shop"
+        assert_shelves(db, [shelf(each.id, int(turn)) for each in SHELVES])
+        shelves.prepare(db)
+        first, *others = (shelf(each.id, int(turn) + 1) for each in SHELVES)
+        shelves.update(db, first.id, lambda _: first)
+        shelves.put_many(db, others)
+        for table, stored in ((orders, ORDERS), (customers, CUSTOMERS)):
+            assert (table.page(db).items, table.check(db)) == (stored, [])
+            table.prepare(db)
+            table.delete_many(db, [each.id for each in stored])
+            table.put_many(db, stored)
+
+
 def main(url):
     db = kvorum.connect(url) / "shop"
     write_orders(db)
     put_all(db, customers, CUSTOMERS)
+    put_all(db, shelves, SHELVES)
     leave_a_fill(db)
     leave_a_rewrite(db)
     cursors = [orders.page(db, limit=2).cursor, by_place.page(db, "Brno", reverse=True, limit=4).cursor]
@@ -202,4 +257,4 @@ def main(url):
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    (take_turn if sys.argv[2:] else main)(*sys.argv[1:])

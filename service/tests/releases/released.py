@@ -110,7 +110,7 @@ def output(command: list[str], **environment: str) -> str:
     return stdout
 
 
-PREVIOUS = Release("0.13.0", 10, "3371840629624b8180351fa9f21ebf35d6aa39a5")
+PREVIOUS = Release("0.14.0", 11, "bca88375522dbde570ef1e9172924bf9a14649c1")
 EARLIER = (
     Release("0.1.0", 1),
     Release("0.2.0", 5),
@@ -124,6 +124,7 @@ EARLIER = (
     Release("0.10.0", 9),
     Release("0.11.0", 9),
     Release("0.12.0", 9),
+    Release("0.13.0", 10),
     PREVIOUS,
 )
 TODAY = Release(kvorum.__version__, None)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import math
 from dataclasses import replace
 from decimal import Decimal
@@ -12,18 +13,23 @@ import kvorum
 from tests.releases import records
 from tests.releases.old_data import keeping_ttls
 from tests.releases.records import CUSTOMERS, MANY, ORDERS, STOP, Price, Ticket, customers, orders, prices, tickets
-from tests.releases.released import since
+from tests.releases.released import PREVIOUS, TODAY, output, since
 
-pytestmark = pytest.mark.parametrize("release", since("0.13.0"), ids=str)
+each_release = pytest.mark.parametrize("release", since("0.13.0"), ids=str)
 
 
 @pytest.fixture
-def db(release, tmp_path, monkeypatch):
-    """The shop in the `file:` database, with its TTLs and its history in force."""
+def url(release, tmp_path, monkeypatch):
+    """The `file:` database, with its TTLs and its history in force."""
     release.extract("records", tmp_path)
     for name, value in keeping_ttls(release).items():
         monkeypatch.setenv(name, value)
-    with kvorum.connect(f"file:{tmp_path}/data?timeout=120") as root:
+    return f"file:{tmp_path}/data?timeout=120"
+
+
+@pytest.fixture
+def db(url):
+    with kvorum.connect(url) as root:
         yield root / "shop"
 
 
@@ -48,6 +54,7 @@ def assert_whole(db) -> None:
     assert records.by_card.page(db).items == [CUSTOMERS[0], CUSTOMERS[2], CUSTOMERS[1]]
 
 
+@each_release
 def test_tables_open_whole_before_and_after_prepare(release, db) -> None:
     """Three orders are of an older class. A saved cursor leads to the next page."""
     assert_whole(db)
@@ -62,6 +69,7 @@ def test_tables_open_whole_before_and_after_prepare(release, db) -> None:
     assert [each.id for each, ttl in zip(ORDERS, left, strict=True) if ttl < math.inf] == [*records.EXPIRING]
 
 
+@each_release
 def test_writes_find_the_old_entries(db) -> None:
     """A unique value stays taken, and no entry outlives its record."""
     with pytest.raises(kvorum.DuplicateError):
@@ -76,6 +84,33 @@ def test_writes_find_the_old_entries(db) -> None:
     assert [*db.keys("order"), *db.keys("customer")] == [("order", "definition"), ("customer", "definition")]
 
 
+@pytest.mark.parametrize("release", since("0.14.0"), ids=str)
+def test_table_with_indexes_on_lists_opens_whole(db) -> None:
+    """Today's `prepare` finds nothing to change, and a unique item stays taken."""
+    stored = dict(db.with_codec("bytes").items("shelf"))
+    assert json.loads(stored["shelf", "definition"])["format"] == 2
+    records.assert_shelves(db, records.SHELVES)
+
+    records.shelves.prepare(db)
+
+    assert dict(db.with_codec("bytes").items("shelf")) == stored
+    with pytest.raises(kvorum.DuplicateError):
+        records.shelves.put(db, replace(records.SHELVES[1], id=99))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("release", [PREVIOUS], ids=str)
+def test_indexes_stay_exact_beside_writers_of_both_releases(url, db) -> None:
+    """In each turn, a release checks what the other has written, and replaces it."""
+    for turn, writer in enumerate([TODAY, PREVIOUS, TODAY, PREVIOUS]):
+        output(writer.script("records.py", url, turn))
+
+    records.assert_shelves(db, [records.shelf(each.id, 4) for each in records.SHELVES])
+    assert [table.check(db) for table in (orders, customers)] == [[], []]
+    assert_whole(db)
+
+
+@each_release
 def test_half_done_fill_goes_on(db) -> None:
     """It has stopped at a duplicate."""
     assert 0 < db.count(("ticket", "unique")) < MANY
@@ -89,6 +124,7 @@ def test_half_done_fill_goes_on(db) -> None:
     assert db.count(("ticket", "walk")) == 0
 
 
+@each_release
 def test_half_done_rewrite_goes_on(db) -> None:
     """Its function would spoil a record that it got twice. So would the rewrite that has ended."""
     assert [prices.get(db, n).cents for n in (1, STOP)] == [100, STOP]
@@ -100,6 +136,7 @@ def test_half_done_rewrite_goes_on(db) -> None:
     assert records.by_cents.count(db) == MANY
 
 
+@each_release
 def test_feed_goes_on_from_each_saved_position(release, db) -> None:
     """The first lies in the middle of the load. No feed starts over."""
     positions, stored = release.expected("records")["positions"], dict(db.items("account"))

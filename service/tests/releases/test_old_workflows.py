@@ -17,6 +17,8 @@ each_release = pytest.mark.parametrize("release", since("0.5.0"), ids=str)
 def test_old_workflows_show_what_they_showed_and_are_finished(release, tmp_path, monkeypatch) -> None:
     """A follower gets the results of both releases. Each failure reaches the hook once, and schedules catch up."""
     url, expected = url_of_tasks(release, "workflows", tmp_path, monkeypatch), release.expected("workflows")
+    failed = ["dead", "follower of the dead", "expired", "follower of the cancelled"]
+    failed += ["cancelled too late"] * release.is_since("0.14.0")
     with kvorum.connect(url) as db:
         app = orders.tasks_of(db)
         jobs = {name: app.job(job["id"]) for name, job in expected["jobs"].items()}
@@ -44,9 +46,8 @@ def test_old_workflows_show_what_they_showed_and_are_finished(release, tmp_path,
 
             until(lambda: reports() == {"stored", "skipped"}, "a job of each schedule that is not paused")
             assert [app.run_schedule(name).result(120) for name in ("paused", "declared")] == ["paused", "declared"]
-            until(lambda: len(orders.alerts(app)) == 4, "the hook's jobs")
+            until(lambda: len(orders.alerts(app)) == len(failed), "the hook's jobs")
 
-        failed = ("dead", "follower of the dead", "expired", "follower of the cancelled")
         assert orders.alerts(app) == dict.fromkeys(failed, 1)
         assert jobs["packing"].info().progress == {"packed": 3, "of": 3}
         paused = {each.name: each.paused for each in app.list_schedules()}

@@ -11,8 +11,8 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.extended
-async def test_upgraded_node_rebuilds_on_request_from_a_leader_of_the_previous_release(make_cluster):
-    """Both other nodes still run that release, which gives its peers no hash."""
+async def test_upgraded_node_rebuilds_by_default_from_a_leader_of_the_previous_release(make_cluster):
+    """Both other nodes still run that release."""
     cluster = make_cluster(patient=False)
     upgraded, *peers = cluster.nodes
     for peer in peers:
@@ -23,8 +23,6 @@ async def test_upgraded_node_rebuilds_on_request_from_a_leader_of_the_previous_r
     flip_value(cluster.data_directory(0), 550)
     await upgraded.call(get(key_of(550), consistency="local"))
 
-    await says(upgraded, "runs an earlier release")
-    await ask(upgraded, "members/rebuild", node_id=0)
     await says(upgraded, "this node has rebuilt its store")
     assert not is_damaged(upgraded)
     await cluster.holds({key_of(550): value_of(550)})

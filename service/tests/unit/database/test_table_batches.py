@@ -11,7 +11,6 @@ import pydantic
 import pytest
 
 import kvorum
-from tests.releases.released import PREVIOUS, output
 from tests.unit.database.simulation import connect, simulated
 
 
@@ -218,26 +217,12 @@ def test_filling_of_long_lists_fits_into_commits(db):
     assert tracker(db)[2].count(db, "999") == 11
 
 
-WRITER = """
-import dataclasses, sys, kvorum
-cls = dataclasses.make_dataclass("Issue", [("id", int), ("tags", list[str])])
-with kvorum.connect(sys.argv[1]) as db:
-    try:
-        kvorum.Table("issue", cls, key="id").put(db, cls(1, ["bug"]))
-        print("written")
-    except kvorum.InvalidRequestError as error:
-        print(error)
-"""
+def test_only_an_index_on_a_list_gives_a_table_format_2(db):
+    """Clients that know only format 1 may write again once that index is dropped."""
+    *_, by_tag = tracker(db)
+    stored = db.with_codec("bytes")
+    assert json.loads(stored.get(("issue", "definition")))["format"] == 2
 
+    by_tag.drop(db)
 
-@pytest.mark.slow
-def test_only_an_index_on_a_list_keeps_the_previous_release_out(tmp_path):
-    """Without that index, the table has format 1 again."""
-    url = f"file:{tmp_path}/data"
-    with kvorum.connect(url, codec="bytes") as db:
-        issues, _, by_tag = tracker(db)
-        assert "has format 2" in output(PREVIOUS.code(WRITER, url))
-        by_tag.drop(db)
-
-        assert json.loads(db.get(("issue", "definition")))["format"] == 1
-        assert (output(PREVIOUS.code(WRITER, url)), issues.count(db)) == ("written\n", 1)
+    assert json.loads(stored.get(("issue", "definition")))["format"] == 1
