@@ -50,7 +50,7 @@ class Plain:
     """Connects without TLS. Loopback may be a tunnel, so other machines are dialled only if a given address is one."""
 
     def __init__(self, given: Iterable[str]) -> None:
-        self._given, self._may_leave = {each.strip() for each in given}, False
+        self._given, self.may_leave = {each.strip() for each in given}, False
 
     async def __call__(
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
@@ -61,11 +61,11 @@ class Plain:
 
     def _allowed(self, addresses: list[str], *, is_given: bool) -> list[str]:
         local = [each for each in addresses if (ip := ipaddress.ip_address(each)).is_loopback or ip.is_unspecified]
-        self._may_leave |= is_given and local != addresses
-        if not (self._may_leave or local):
+        self.may_leave |= is_given and local != addresses
+        if not (self.may_leave or local):
             text = "without TLS, a client that was given only loopback addresses stays on its machine"
             raise OSError(text)
-        return addresses if self._may_leave else local
+        return addresses if self.may_leave else local
 
 
 async def connect_tcp(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from inspect import Parameter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Literal
@@ -11,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 import typer
 
 from kvorum.admin.client import AdminClient
+from kvorum.admin.tunnels import TunnelGuard
 from kvorum.cli._times import as_time
 from kvorum.cli._typed_words import refuse_empty_variable, refuse_unknown_variables
 from kvorum.cli.declare import Shared, option
@@ -18,6 +20,7 @@ from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.one_cluster import must_name_one_cluster, must_serve_one_cluster
 from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
 from kvorum_client import KvorumClient, Tls, Token
+from kvorum_client._sharing.relative_paths import holds_database
 from kvorum_idl.text import clean_path
 
 if TYPE_CHECKING:
@@ -76,17 +79,25 @@ class Target:
             options["token"] = Token(file=address.token_file)
         options["tls"] = _tls(address, flags)
         address = replace(address, tls=options["tls"], timeout_s=options.get("timeout", TIMEOUT_S))
-        return cls(**options, address=address)
+        return cls(**options, address=replace(address, keeps_version=holds_database(address.directory)))
 
     @property
     def json(self) -> bool:
         """Whether the output is JSON."""
         return self.output is OutputFormat.JSON
 
+    @cached_property
+    def guard(self) -> TunnelGuard | None:
+        """The connector for members' addresses; None with TLS."""
+        https = read_endpoints(self.http_endpoints) if self.http_endpoints else ()
+        return None if self.tls else TunnelGuard(read_endpoints(self.endpoints), https)
+
     def client(self, endpoints: list[str] | None = None, **options: Any) -> KvorumClient:
         """A client of the cluster, or of some of its nodes."""
         if endpoints is None:
             endpoints, options["on_wait"] = read_endpoints(self.endpoints), say_waiting
+        else:
+            options["connector"] = self.guard
         return KvorumClient(endpoints, timeout_s=self.timeout, tls=self.tls, token=self.token, **options)
 
     def database(self, **changes: Any) -> AsyncDatabase:
@@ -99,7 +110,7 @@ class Target:
     def must_exist(self) -> None:
         """End the command where a program would make a new database."""
         directory = self.address and self.address.directory
-        if directory and not (Path(directory) / "node_0").is_dir():
+        if directory and not holds_database(directory):
             fail(f"there is no database in {directory}")
 
     def admin(self, timeout_s: float, https: list[str] | None = None) -> AdminClient:

@@ -31,6 +31,7 @@ from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
 from kvorum.config.settings import Cluster, Database, Expiry, Mvcc, Settings
 from kvorum.config.sources import build_sections, read_environment
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX, RESPONSE_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork, not_for_children
@@ -139,11 +140,13 @@ def _last_written_ms(node: Node) -> int:
 class EmbeddedNode:
     """One node on a thread of its own; `open_embedded` makes or finds it."""
 
-    def __init__(self, directory: Path | None, claim: Claim | None, *, in_memory: bool) -> None:
+    def __init__(
+        self, directory: Path | None, claim: Claim | None, *, in_memory: bool, keeps_version: bool = False
+    ) -> None:
         self.directory = directory
         self._claim = claim
         self._listener: Listener | None = None
-        self._in_memory = in_memory
+        self._in_memory, self._keeps_version = in_memory, keeps_version
         with making_own_pipes():
             self._loop = uvloop.new_event_loop()
         self._loop.set_default_executor(_Executor(thread_name_prefix="kvorum"))
@@ -227,7 +230,7 @@ class EmbeddedNode:
         cluster, expiry, mvcc = _from_environment()
         base = self.directory or Path()  # a node in memory never looks at it
         settings = Settings(
-            cluster=cluster,
+            cluster=Cluster(version_max=FLOOR) if self._keeps_version else cluster,
             database=Database(base_path=str(base), reserve_bytes=0),
             expiry=expiry,
             mvcc=mvcc,
@@ -477,7 +480,9 @@ def is_inherited() -> bool:
     return _inherited
 
 
-def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] | None = None) -> EmbeddedNode:
+def open_embedded(
+    directory: str | None, claim: Callable[[Path], Claim | None] | None = None, *, keeps_version: bool = False
+) -> EmbeddedNode:
     """
     Start the node of a directory, or join the one that this process has started; None: in memory, gone at exit.
 
@@ -489,10 +494,14 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
         StartupError: It cannot be used; the text says why.
     """
     leave_to_parent()
-    return _open_in_memory(claim) if directory is None else _open_directory(directory, claim)
+    if directory is None:
+        return _open_in_memory(claim)
+    return _open_directory(directory, claim, keeps_version=keeps_version)
 
 
-def _open_directory(directory: str, claim: Callable[[Path], Claim | None] | None) -> EmbeddedNode:
+def _open_directory(
+    directory: str, claim: Callable[[Path], Claim | None] | None, *, keeps_version: bool
+) -> EmbeddedNode:
     global _used  # noqa: PLW0603 - a fact about the process
     if _inherited:
         msg = (
@@ -510,7 +519,7 @@ def _open_directory(directory: str, claim: Callable[[Path], Claim | None] | None
             if claim is None and is_served(path / NODE):
                 msg = f"another process shares {path} with others"
                 raise DirectoryInUseError(msg, holder_of(path))
-            node = EmbeddedNode(path, _claim_files(path, claim), in_memory=False)
+            node = EmbeddedNode(path, _claim_files(path, claim), in_memory=False, keeps_version=keeps_version)
             _used = True
             node.start()
         elif claim is None and node.is_shared:

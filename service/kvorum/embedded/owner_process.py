@@ -19,6 +19,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from kvorum.core.cluster_version import FLOOR
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded.node import CLOSE_S, NODE, STOP_S, open_embedded, refuse_data_directory
 from kvorum.embedded.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
@@ -36,7 +37,7 @@ class UnsharedError(StartupError):
 class OwnerProcess:
     """The program's end of it."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, *, keeps_version: bool = False) -> None:
         """
         Start it, and wait until it serves.
 
@@ -48,6 +49,7 @@ class OwnerProcess:
         # Inside uWSGI or a frozen program, the executable is not an interpreter.
         is_python = Path(sys.executable).name.lower().startswith("python")
         python = sys.executable if is_python else f"{sys.exec_prefix}/bin/python3"
+        pin = {"KVORUM_CLUSTER__VERSION_MAX": str(FLOOR)} if keeps_version else {}
         with no_fork:
             self._line, theirs = socket.socketpair()
             not_for_children.update((self._line, theirs))
@@ -61,7 +63,7 @@ class OwnerProcess:
                         stdin=theirs.fileno(),
                         stdout=subprocess.DEVNULL,
                         pass_fds=[lock for lock in locks if lock >= 0],
-                        env=os.environ | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
+                        env=os.environ | pin | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
                         start_new_session=True,  # Ctrl-C is for the program, which may have more to write
                     )
                 except OSError as error:

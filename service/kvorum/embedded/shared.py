@@ -54,7 +54,7 @@ DEFER_S: Final = 2.0
 class SharedNode:
     """One user's way to the node of a directory, in whichever process that runs."""
 
-    def __init__(self, directory: str, timeout_s: float, *, own: bool = True) -> None:
+    def __init__(self, directory: str, timeout_s: float, *, own: bool = True, keeps_version: bool = False) -> None:
         """
         Open the directory, or find its owner within the time; without ``own`` a helper process opens it.
 
@@ -65,7 +65,7 @@ class SharedNode:
         self._directory = Path(directory).resolve()
         self._path = self._directory / NODE
         self._timeout_s = timeout_s
-        self._own = own
+        self._own, self._keeps_version = own, keeps_version
         self._left = False
         self._opened: os.stat_result | None = None
         """Of the directory of the log, as this process found it first."""
@@ -148,13 +148,13 @@ class SharedNode:
 
             self._let_go()
             try:
-                self._helper = OwnerProcess(self._directory)
+                self._helper = OwnerProcess(self._directory, keeps_version=self._keeps_version)
             except UnsharedError:
                 if embedded.is_inherited():
                     raise
             else:
                 return
-        node = open_embedded(str(self._directory), Claim.take)
+        node = open_embedded(str(self._directory), Claim.take, keeps_version=self._keeps_version)
         try:
             self._check_directory()  # Safety: before any call can reach the node
         except StartupError:

@@ -101,14 +101,15 @@ def never_own() -> None:
 def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClient:
     """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
     if address.directory is None or address.exclusive:
-        return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
-    own = address.own and _may_own
-    node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, own=own))
+        node = open_embedded(address.directory, keeps_version=address.keeps_version)
+        return EmbeddedClient(node, timeout_s=address.timeout_s, observer=observer)
+    how = {"own": address.own and _may_own, "keeps_version": address.keeps_version}
+    node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, **how))
     _shared.add(node)
     return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 
 
-def open_embedded(directory: str | None) -> EmbeddedNode:
+def open_embedded(directory: str | None, *, keeps_version: bool = False) -> EmbeddedNode:
     """
     Start the node of a directory for this process alone, or join it; None keeps it in memory.
 
@@ -117,7 +118,7 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
         DatabaseInUseError: Another process uses the directory.
         KvorumError: It cannot be opened; the text says why.
     """
-    return _open(directory, lambda service: service.open_embedded(directory))
+    return _open(directory, lambda service: service.open_embedded(directory, keeps_version=keeps_version))
 
 
 def open_shared_memory() -> str:

@@ -67,6 +67,8 @@ class Address:
     """Whether a blocking call may ask a follower beside the leader."""
     dial_witnesses: bool = False
     """Whether it may connect to the members' own addresses for that purpose, even without TLS."""
+    keeps_version: bool = False
+    """Whether this process leaves the directory's cluster version as it is, for a program of an older release."""
 
 
 class Resolved(str):
