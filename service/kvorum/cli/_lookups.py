@@ -32,11 +32,11 @@ class _LookedUp(Name):
         return await self.lookup
 
 
-async def connector_after_lookups(endpoints: list[str], tls: Tls | None) -> Connector:
+async def connector_after_lookups(endpoints: list[str], tls: Tls | None, guard: Connector | None = None) -> Connector:
     """Wait for the lookups as long as the system does. One that has failed fails the dials of its name."""
     names = {place: _LookedUp(*place) for place in set(map(split_endpoint, endpoints))}
     await asyncio.gather(*(name.lookup for name in names.values()), return_exceptions=True)
-    connect = connect_tcp if tls is None else connect_tls(tls)
+    connect = (guard or connect_tcp) if tls is None else connect_tls(tls)
 
     async def connector(
         protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final, NoReturn
 from kvorum.cli._lookups import connector_after_lookups, is_unanswered
 from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.cli.target import Target
+from kvorum.config.listening import is_loopback
 from kvorum_client import (
     CertificateRefusedError,
     KvorumClient,
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
     from kvorum_client import KvorumError
+    from kvorum_client._connections.pool import Connector
 
 CONNECT_TIMEOUT_S: Final = 1.0
 REFUSALS: Final = (PermissionDeniedError, CertificateRefusedError)
@@ -85,26 +87,34 @@ class Asked:
 
     async def find_nodes(self) -> list[Node]:
         """Ask the given nodes, and then every other member."""
-        answers = await ask(self.target, self.endpoints)
+        answers = await ask(self.target, self.endpoints, self.target.guard)
         statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
         newest = newest_view(answers.values())
         members = {} if newest is None else {member.node_id: member.kv_endpoint for member in newest.members}
         there = {status.node_id for status in statuses}
         others = [endpoint for node_id, endpoint in members.items() if node_id not in there and endpoint not in answers]
         if others:
-            answers |= await ask(self.target, others)
+            answers |= await ask(self.target, others, self.target.guard)
         ids = {endpoint: node_id for node_id, endpoint in members.items()}
         nodes = []
         for endpoint, answer in answers.items():
             node_id = answer.node_id if isinstance(answer, NodeStatus) else ids.get(endpoint)
             own = members.get(node_id, endpoint) if node_id is not None else endpoint
-            nodes.append(Node(endpoint, node_id, self.https(endpoint, own), answer, self.target.tls))
+            https = self.https(*filter(self.may_dial, (endpoint, own)))
+            nodes.append(Node(endpoint, node_id, https, answer, self.target.tls))
         return nodes
 
+    def may_dial(self, endpoint: str) -> bool:
+        """After `find_nodes`: False for a member on another machine, if the given endpoints are tunnels."""
+        guard, host = self.target.guard, split_endpoint(endpoint)[0]
+        return guard is None or guard.may_leave or endpoint in self.endpoints or is_loopback(host)
 
-async def ask(target: Target, endpoints: list[str]) -> dict[str, NodeStatus | KvorumError]:
+
+async def ask(
+    target: Target, endpoints: list[str], guard: Connector | None = None
+) -> dict[str, NodeStatus | KvorumError]:
     """The status of each node, or why it did not answer; all are asked at the same time."""
-    connector = await connector_after_lookups(endpoints, target.tls)
+    connector = await connector_after_lookups(endpoints, target.tls, guard)
     async with KvorumClient(
         endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, connector=connector, tls=target.tls, token=target.token
     ) as client:

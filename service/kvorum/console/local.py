@@ -18,10 +18,12 @@ from typing import TYPE_CHECKING, Final
 from aiohttp import web
 
 from kvorum.admin.pages import tls_flags
+from kvorum.admin.tunnels import TunnelGuard
 from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.console.web import add_console
 from kvorum.observe.callers import Callers
 from kvorum.status.advice import Options
+from kvorum_client import KvorumClient, Token
 from kvorum_client._api.inspection import Inspector
 from kvorum_client.database.aio import open_database
 from kvorum_client.database.values.codecs import codec_named
@@ -32,7 +34,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.status.page import Page
-    from kvorum_client import KvorumClient
     from kvorum_client.database import Codec
     from kvorum_client.database.opening.url import Address
 
@@ -53,6 +54,7 @@ class LocalSource:
     def __init__(self, address: Address) -> None:
         self._address = replace(address, values="bytes", timeout_s=min(address.timeout_s, TIMEOUT_S), max_age_s=None)
         self._client = open_database(self._address).client
+        self._guard = None if address.tls else TunnelGuard(address.endpoints)
         self.cbor: Codec | None = None
         try:
             self.cbor = codec_named("cbor") if address.values == "cbor" else None
@@ -88,7 +90,11 @@ class LocalSource:
         """See `Source`."""
         if self.is_embedded:
             return self._client
-        return open_database(replace(self._address, endpoints=(endpoint,))).client
+        address = self._address
+        token = Token(file=address.token_file) if address.token_file else None
+        return KvorumClient(
+            [endpoint], timeout_s=address.timeout_s, tls=address.tls, token=token, connector=self._guard
+        )
 
     async def session(self, visitor: Visitor) -> Session:  # noqa: ARG002 - there is only one
         """See `Source`."""
