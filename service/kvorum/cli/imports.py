@@ -263,7 +263,9 @@ class Import:
             if demands.may_write_tables:
                 tables.check_all(runner, db, self._batches(spool, replace=replace))
             batches = self._batches(spool, replace=replace)
-            self._write(runner, db, batches if spool else tables.checked(runner, db, batches), size)
+            batches = batches if spool else tables.checked(runner, db, batches)
+            self._write(runner, db, tables.marked(runner, db, batches), size)
+            runner.run(tables.finish(db))
 
     def _batches(self, spool: Spool | None, *, replace: bool) -> Iterator[Batch]:
         return (spool.batches() if spool else None) or self._parsed(replace=replace)

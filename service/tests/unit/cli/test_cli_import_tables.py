@@ -136,3 +136,51 @@ def test_keys_that_only_look_like_a_table_are_overwritten(db, url, tmp_path):
     db.set(("word", "definition"), "old")
     assert run("import", file, "--url", url).exit_code == 0
     assert db.get(("word", "definition")) == "new"
+
+
+def fill(shop, customer):
+    orders.put_many(shop, [Order(number, customer) for number in range(COMMIT_KEYS)])
+
+
+def without_end(file):
+    cut = file.with_suffix(".cut")
+    cut.write_text("".join(file.read_text().splitlines(keepends=True)[:-2]))
+    return cut
+
+
+def test_table_of_a_broken_import_refuses_programs(db, url, tmp_path):
+    """Later changes don't complete the table. The whole export does."""
+    shop, first, rest = db / "shop", tmp_path / "first", tmp_path / "rest"
+    source, target = (("--url", url, "--subspace", name) for name in ("shop", "copy"))
+    orders.prepare(shop)
+    fill(shop, "ana")
+    assert run("export", first, *source).exit_code == 0
+    orders.put(shop, Order(1, "bo"))
+    assert run("export", rest, *source, "--changes-since", first).exit_code == 0
+
+    assert piped(without_end(first), *target).returncode == 1
+    assert run("import", rest, *target).exit_code == 0
+    for use in (orders.prepare, by_customer.page, lambda copy: orders.put(copy, Order(1, "cy"))):
+        with pytest.raises(kvorum.InvalidRequestError, match="an import has not ended"):
+            use(db / "copy")
+
+    assert run("import", first, *target, "--replace").exit_code == 0
+    assert by_customer.count(db / "copy", "ana") == COMMIT_KEYS
+
+
+def test_table_with_half_of_its_changes_refuses_programs_until_they_are_repeated(db, url, tmp_path):
+    """The changes don't hold the definition."""
+    shop, first, rest = db / "shop", tmp_path / "first", tmp_path / "rest"
+    source, target = (("--url", url, "--subspace", name) for name in ("shop", "copy"))
+    orders.prepare(shop)
+    assert run("export", first, *source).exit_code == 0
+    fill(shop, "ana")
+    assert run("export", rest, *source, "--changes-since", first).exit_code == 0
+    assert run("import", first, *target).exit_code == 0
+
+    assert piped(without_end(rest), *target).returncode == 1
+    with pytest.raises(kvorum.InvalidRequestError, match="an import of changes has not ended"):
+        orders.prepare(db / "copy")
+
+    assert run("import", rest, *target).exit_code == 0
+    assert dict((db / "copy").items()) == dict(shop.items())
