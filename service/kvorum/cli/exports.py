@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-import sys
 import tempfile
 import time
 from collections import Counter
@@ -17,7 +16,7 @@ import typer
 from kvorum.backup.folders import Directory
 from kvorum.cli.declare import command
 from kvorum.cli.notation import show_key
-from kvorum.cli.output import fail, note, usage_error
+from kvorum.cli.output import fail, note, usage_error, write_bytes
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
@@ -255,7 +254,8 @@ class Export:
                 yield last_line(keys)
 
         if self._file == PIPE:
-            sys.stdout.buffer.writelines(pieces())
+            for piece in pieces():
+                write_bytes(piece)
         else:
             with one_line_if_it_fails():
                 Directory(Path(self._file).parent).write(Path(self._file).name, pieces(), replace=self._force)

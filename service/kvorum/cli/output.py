@@ -20,6 +20,8 @@ if TYPE_CHECKING:
 
 PLAIN_WIDTH = 400
 """Width of tables that are written to a file or a pipe: enough for the long names of pods."""
+_CONTROLS = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+"""The characters that a terminal obeys, apart from tab and line feed."""
 
 
 class OutputFormat(StrEnum):
@@ -29,9 +31,14 @@ class OutputFormat(StrEnum):
     JSON = "json"
 
 
+def _inert(text: str) -> str:
+    """Escape control characters as JSON does, so that a document stays valid."""
+    return _CONTROLS.sub(lambda found: f"\\u{ord(found[0]):04x}", text)
+
+
 def note(message: str) -> None:
     """Say something on stderr, and go on."""
-    print(f"kvorum: {message}", file=sys.stderr)
+    print(f"kvorum: {_inert(message)}", file=sys.stderr)
 
 
 def fail(message: str, code: int = ExitCode.FAILED) -> NoReturn:
@@ -53,18 +60,17 @@ def is_watched() -> bool:
 def say_waiting(reason: str) -> None:
     """Tell a user at a terminal what the command waits for. Scripts get the same text in the error, if it fails."""
     if is_watched():
-        print(f"kvorum: waiting: {reason}", file=sys.stderr)
+        note(f"waiting: {reason}")
 
 
 def write_bytes(data: bytes) -> None:
-    """Write to stdout exactly these bytes."""
-    sys.stdout.buffer.write(data)
+    """Write to stdout exactly these bytes, unless it is a terminal: keys and values must not control that."""
+    sys.stdout.buffer.write(_inert(data.decode(errors="backslashreplace")).encode() if sys.stdout.isatty() else data)
 
 
 def print_json(value: object) -> None:
     """Print one JSON document, in UTF-8 whatever the locale says."""
-    text = json.dumps(value, indent=2, ensure_ascii=False)
-    text = re.sub(r"[\x7f-\x9f]", lambda found: f"\\u{ord(found[0]):04x}", text)  # terminals obey these too
+    text = _inert(json.dumps(value, indent=2, ensure_ascii=False))
     write_bytes(text.encode("utf-8", "backslashreplace") + b"\n")
 
 

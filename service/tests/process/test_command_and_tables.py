@@ -135,11 +135,13 @@ def test_other_keys_are_written(db, run, words):
     assert (run(*words).exit_code, by_customer.page(db).items) == (0, ORDERS)
 
 
-def on_a_terminal(node, *words):
+def on_a_terminal(node, *words, options="", code=0):
     screen, terminal = os.openpty()
     with os.fdopen(screen, "rb", buffering=0) as shown, os.fdopen(terminal, "wb") as output:
-        url = f"kvorum://{node}/shop?timeout=120"
-        subprocess.run([sys.executable, "-m", "kvorum", *words, "--url", url], stdout=output, check=True)
+        url = f"kvorum://{node}/shop?timeout=120{options}"
+        line = [sys.executable, "-m", "kvorum", *words, "--url", url]
+        plain = os.environ | {"TERM": "dumb"}  # no progress bar
+        assert subprocess.run(line, stdout=output, stderr=output, env=plain, check=False).returncode == code
         output.write(b"\0")
         output.flush()
         return b"".join(iter(lambda: shown.read(1), b"\0")).decode()
@@ -157,3 +159,27 @@ def test_entry_is_explained_only_to_people(node, db, run):
     assert sum("#" in line for line in lines) == 6
     assert json.loads(on_a_terminal(node, "get", entry, "-o", "json"))["value"] == "1501"
     assert (run("get", entry).stdout, "#" in run("range").stdout) == ('"1501"\n', False)
+
+
+@pytest.mark.slow
+def test_names_and_values_do_not_control_a_terminal(node, db, run, tmp_path):
+    """JSON keeps its meaning, and a pipe gets the bytes that are stored."""
+    text = "a\x1b]0;title\x07\x9b2J\r"
+    db.set(("note", text), text)
+    db.with_codec("str").set("raw", text)
+    orders.prepare(db / text)
+    assert run("export", str(tmp_path / "export")).exit_code == 0
+    listed = on_a_terminal(node, "range", "--prefix", "note", "-o", "json")
+    shown = [
+        listed,
+        on_a_terminal(node, "get", "raw", options="&values=str"),
+        on_a_terminal(node, "range", "--text-prefix", "raw", options="&values=bytes"),
+        on_a_terminal(node, "export", "-"),
+        on_a_terminal(node, "import", str(tmp_path / "export"), code=1),
+    ]
+    for each in shown:
+        assert "]0;title" in each
+        assert "".join(each.replace("\t", " ").split("\r\n")).isprintable(), each
+    assert json.loads(listed)[0]["value"] == text
+    piped = CliRunner().invoke(app, ["get", "raw", "--url", f"kvorum://{node}/shop?values=str&timeout=120"])
+    assert piped.stdout_bytes == text.encode()
