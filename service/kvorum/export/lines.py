@@ -175,6 +175,8 @@ class Reader:
             raise LineError(msg)
 
     def _read(self, line: str) -> Row | None:
+        if line.lstrip().startswith("["):
+            _refuse("it begins a JSON array, and an import needs one object on each line; convert it with jq -c '.[]'")
         if len(line) == LINE_CHARACTERS_MAX:
             _refuse(f"it has more than {LINE_CHARACTERS_MAX:,} characters")
         if not line.isascii():

@@ -102,7 +102,9 @@ def test_file_is_read_as_editors_save_it(saved):
     [
         (b'{"key": "a", "value": 1', "no JSON object on one line"),
         (b'{"key": "\xe9", "value": 1}', "not UTF-8"),
-        (b"[1]", "no JSON object such as"),
+        (b"1", "no JSON object such as"),
+        (b'[{"key": "a", "value": 1}]', "JSON array.*jq"),
+        (b'[\n  {"key": "a", "value": 1}\n]', "JSON array.*jq"),
         (b'{"key": "a"}', "one of value"),
         (b'{"key": "a", "value": 1, "tll": 5}', "'tll' is no field"),
         (b'{"key": 1.5, "value": 1}', "key must be"),
