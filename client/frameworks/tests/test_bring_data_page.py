@@ -59,7 +59,7 @@ def serving(folder, *command):
 def test_csv_file_gives_the_same_records_however_it_was_saved(run, url, tmp_path, content):
     """Cells stay text."""
     (tmp_path / "in.csv").write_bytes(content)
-    assert run("from_csv.py", "in.csv", "customer", "id").stdout == "2 keys written\n"
+    assert run("from_csv.py", "in.csv", "customer", "id", "--write").stdout == "2 keys written\n"
     with kvorum.connect(url) as db:
         assert dict(db.items()) == CUSTOMERS
 
@@ -75,18 +75,14 @@ def test_csv_file_gives_the_same_records_however_it_was_saved(run, url, tmp_path
         (b'id,name\n1,"a\n2,b\n', "line 3: unexpected end"),
         (b"Sorted by;id\nid;name\n1;a\n", "lines [1, 2] could be the header"),
         (b"Sorted by;id\n\nid,name\n1,a\n", "lines [1, 3] could be the header"),
-        (b"id,sum\n7,1\n7 Total,1\n8,2\n", "'7 Total' looks like a total"),
-        (b"id;sum\n7;1\nZwischensumme;1\n8;2\n", "'Zwischensumme' looks like a total"),
-        (b"id;sum\ntea;1,5\nrice;2\nRazem;3,5\n", "'Razem' looks like a total"),
-        (b'id,sum\ntea,"1,200.50"\nrice,900\nRazem,"2,100.50"\n', "'Razem' looks like a total"),
-        ("id;sum\ntea;1.200,50 €\nrice;-100 €\nRazem;1.100,50 €\n".encode(), "'Razem' looks like a total"),
+        (b"id,sum\n7,1\n,1\n", "line 3: the id '' is empty or repeated; if it is a footer"),
         (b"id,n\n" + b"".join(b"%d,1\n" % n for n in range(30)) + b"id,m\n", "line 32: this looks like a header"),
     ],
 )
 def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, cause):
     """The message names the cause."""
     (tmp_path / "in.csv").write_bytes(content)
-    done = run("from_csv.py", "in.csv", "customer", "id")
+    done = run("from_csv.py", "in.csv", "customer", "id", "--write")
     assert (done.returncode, cause in done.stderr, (tmp_path / "data").exists()) == (1, True, False), done.stderr
 
 
@@ -96,17 +92,27 @@ def test_doubtful_csv_file_is_refused_before_any_write(run, tmp_path, content, c
         (b'"Customer\nname",id\r\nShop,7\r\n', [], {"7": {"Customer name": "Shop", "id": "7"}}),
         (b"Sorted by;id\nid;name\n7;Shop\n", ["--header", "2"], {"7": {"id": "7", "name": "Shop"}}),
         (b"id,name\nid,Indonesian\n", ["--header", "1"], {"id": {"id": "id", "name": "Indonesian"}}),
-        (b"id,trade\nTotal,oil\n", ["--no-totals"], {"Total": {"id": "Total", "trade": "oil"}}),
-        (b"id,n\na,1\nb,2\nc,4\n", [], {key: {"id": key, "n": n} for key, n in zip("abc", "124", strict=True)}),
+        (b"id,trade\nTotal,oil\n", [], {"Total": {"id": "Total", "trade": "oil"}}),
+        (b"id,n\na,1\nb,2\nc,3\n", [], {key: {"id": key, "n": n} for key, n in zip("abc", "123", strict=True)}),
+        (b"id,n\n7,1\n,1\n\nPrinted today\n,\n", ["--skip-last", "2"], {"7": {"id": "7", "n": "1"}}),
     ],
-    ids=["wrapped heading", "chosen header", "heading as key", "no total", "words as keys"],
+    ids=["wrapped heading", "chosen header", "heading as key", "named Total", "sum by chance", "footer"],
 )
 def test_header_and_rows_are_told_apart(run, url, tmp_path, content, options, stored):
     """An option settles what the file leaves open."""
     (tmp_path / "in.csv").write_bytes(content)
-    assert run("from_csv.py", "in.csv", "customer", "id", *options).stderr == ""
+    assert run("from_csv.py", "in.csv", "customer", "id", "--write", *options).stderr == ""
     with kvorum.connect(url) as db:
         assert dict((db / "customer").items()) == stored
+
+
+def test_csv_file_is_only_shown_without_write(run, tmp_path):
+    """A footer is among the rows that are shown."""
+    (tmp_path / "in.csv").write_text("id,n\n" + "".join(f"{n},1\n" for n in range(9)) + "Average,1\n")
+    rows = [str([key, "1"]) for key in ("0", "1", "2", "7", "8", "Average")]
+    shown = ["['id', 'n']", *rows[:3], "...", *rows[3:], "10 rows; nothing is stored without --write"]
+    assert run("from_csv.py", "in.csv", "customer", "id").stdout.splitlines() == shown
+    assert not (tmp_path / "data").exists()
 
 
 def test_redis_types_and_ttls_arrive(run, url, tmp_path):
