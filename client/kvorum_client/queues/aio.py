@@ -196,28 +196,30 @@ class AsyncQueue:
         Raises:
             JobLostError: The job was already finished or requeued. The commit raises this, and writes nothing.
         """
-        claim = self._jobs.claim_of(job)
+        claim, tr = self._jobs.claim_of(job), _joined(tr, self._joins)
         if claim.transaction is not None and claim.transaction != getattr(tr, "client", None):
             msg = "work finishes a job itself, together with the handler's writes: just return from the handler"
             raise ValueError(msg)
         return self._within(tr, "finish", partial(self._jobs.finish, claim=claim))
 
-    async def fail(
+    @inspect.markcoroutinefunction
+    def fail(
         self, job: Job, error: BaseException | str, *, retry: bool = True, tr: AsyncTransaction | None = None
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         """
         Mark a job's attempt as failed, so that the job is retried later.
 
-        After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
-        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``.
+        After its last attempt, or with ``retry=False``, the job becomes a dead letter. The failure commits together
+        with ``tr``, or else with the running transaction. A handler of `work` must pass ``tr`` if it has written and
+        asks for a retry, which would repeat those writes.
         """
         claim = self._jobs.claim_of(job)
+        if not (retry and claim.transaction is not None and claim.transaction.has_writes):
+            tr = _joined(tr, self._joins)
         if claim.transaction is not None and claim.transaction != getattr(tr, "client", None):
             msg = "a job of work fails with its handler's transaction: pass tr=tr to keep its writes, or just raise"
             raise ValueError(msg)
-        await self._within(tr, "fail", partial(self._jobs.fail, claim=claim, error=error, retry=retry))
-        if tr is not None:
-            claim.fails_with = tr.client
+        return self._within(tr, "fail", partial(self._jobs.fail, claim=claim, error=error, retry=retry))
 
     async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
         """

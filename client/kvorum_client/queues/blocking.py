@@ -100,8 +100,8 @@ class Queue:
         """
         Mark a job's attempt as failed, so that the job is retried later.
 
-        After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
-        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``.
+        After its last attempt, or with ``retry=False``, the job becomes a dead letter. `AsyncQueue.fail` says which
+        transaction the failure commits with.
         """
         self._bridge.run(self._queue.fail(job, error, retry=retry, tr=_inner(tr)))
 

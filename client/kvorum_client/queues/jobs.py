@@ -255,6 +255,7 @@ class Jobs:
         if (pause_s := self.backoff_s(record) if retry else None) is None:
             await self._recount(tr)
         await self._let_go(tr, claim)
+        claim.fails_with = tr
         if pause_s is None:
             self._bury(tr, record)
         else:

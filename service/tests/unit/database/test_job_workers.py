@@ -26,19 +26,62 @@ def queue():
         yield made
 
 
-def test_handler_cannot_fail_its_job_without_its_writes(queue):
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_handler_that_gives_up_keeps_its_writes(queue, is_joined):
+    """The call needs no ``tr``, also in a joined function."""
+
+    def give_up(tr, job):
+        tr.increment("declined")
+        queue.fail(job, "no such item", retry=False)
+
+    handler = kvorum.transactional(give_up) if is_joined else give_up
+    assert (queue.work(handler, idle=0), queue.db.get("declined"), queue.stats().done) == (0, 1, 0)
+    assert [(job.attempt, job.error) for job in queue.dead()] == [(1, "no such item")]
+
+
+def test_handler_that_has_written_nothing_may_ask_for_a_retry(queue):
+    """The job keeps the error that the handler has given."""
+    assert queue.work(lambda tr, job: queue.fail(job, "not yet"), idle=0) == 0
+    assert [(job.attempt, job.error) for job in queue.dead()] == [(2, "not yet")]
+
+
+@pytest.mark.parametrize("is_joined", [False, True])
+def test_retry_repeats_no_writes_unasked(queue, is_joined):
     """The refusal is the error of each attempt."""
-    assert queue.work(lambda tr, job: (tr.set("k", 1), queue.fail(job, "no such item", retry=False)), idle=0) == 0
+
+    def credit(tr, job):
+        tr.increment("balance")
+        queue.fail(job, "not yet")
+
+    handler = kvorum.transactional(credit) if is_joined else credit
+    assert (queue.work(handler, idle=0), queue.db.get("balance")) == (0, None)
     assert [(job.attempt, "pass tr=tr" in job.error) for job in queue.dead()] == [(2, True)]
+
+
+async def test_async_handlers_end_their_jobs_without_tr():
+    """The calls join when they are made, so another asyncio task may run them."""
+
+    async def handler(tr, job):
+        tr.increment(job.value)
+        await asyncio.gather(queue.fail(job, "no", retry=False) if job.value == "bad" else queue.finish(job))
+
+    async with kvorum.connect_async("memory:") as db, kvorum.AsyncQueue(db, "q") as queue:
+        await queue.put("bad")
+        await queue.put("good")
+        assert (await queue.work(handler, idle=0), await db.get_many(["bad", "good"])) == (1, [1, 1])
+        assert [job.value for job in await queue.dead()] == ["bad"]
 
 
 def test_handler_cannot_finish_its_job_without_its_writes(queue):
     """With its own transaction it may."""
 
     def handler(tr, job):
-        with pytest.raises(ValueError, match="just return"):
-            queue.finish(job)
-        queue.finish(job, tr=tr)
+        with kvorum.outside_transaction():
+            with pytest.raises(ValueError, match="just return"):
+                queue.finish(job)
+            with pytest.raises(ValueError, match="pass tr=tr"):
+                queue.fail(job, "no", retry=False)
+        queue.finish(job)
         tr.set("k", 1)
 
     assert (queue.work(handler, idle=0), queue.db.get("k"), queue.stats().done) == (1, 1, 1)
