@@ -1,6 +1,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import threading
 
 import pytest
@@ -148,6 +149,80 @@ def test_a_handler_that_writes_the_followed_keys_ends_the_run(kvorum_db, start, 
     db.set(("item", 1), 1)
     with pytest.raises(kvorum.InvalidRequestError, match="which the subscription follows"):
         kvorum.Subscription(db, "log", start).run(lambda tr, _: write(tr))
+    assert [*db.items()] == [(("item", 1), 1)]
+
+
+@pytest.mark.parametrize("batch", [1, 100])
+def test_a_handler_may_complete_the_record_that_has_changed(kvorum_db, batch):
+    """Initial values too, and a key that others write twice before the handler comes to it."""
+    db, seen = kvorum_db, []
+    db.set(("item", 1), {"name": "Tea"})
+    subscription = kvorum.Subscription(db, "slugs", "item", batch=batch)
+
+    def add_slug(tr, change):
+        seen.append(change.value)
+        if change.value is not None and "slug" not in change.value:
+            item = tr.get(change.key)
+            tr.set(change.key, item | {"slug": item["name"].lower()})
+        elif change.key == ("item", 1):
+            db.set(("item", 2), {"name": "Rum"})
+            db.set(("item", 2), {"name": "Gin"})
+        elif change.key == ("item", 2):
+            subscription.stop()
+
+    subscription.run(add_slug)
+    tea, gin = {"name": "Tea", "slug": "tea"}, {"name": "Gin", "slug": "gin"}
+    assert [value for _, value in db.items("item")] == [tea, gin]
+    assert seen[:6] == [None, {"name": "Tea"}, tea, {"name": "Rum"}, {"name": "Gin"}, gin]
+
+
+def test_a_handler_may_delete_what_it_has_handled(kvorum_db):
+    """An outbox, whose keys come as initial values and as commits."""
+    db = kvorum_db
+
+    def send(subscription, tr, change):
+        if change.value is not None:
+            tr.increment("sent")
+            tr.delete(change.key)
+        elif change.key == ("outbox", last):
+            subscription.stop()
+
+    for last in 4, 9:
+        db.set_many({("outbox", number): "mail" for number in range(last - 4, last + 1)})
+        subscription = kvorum.Subscription(db, "mail", "outbox", batch=2)
+        subscription.run(functools.partial(send, subscription))
+        assert [*db.items()] == [("sent", last + 1)]
+
+
+@pytest.mark.parametrize("batch", [1, 100])
+@pytest.mark.parametrize(
+    ("write", "value"), [(lambda tr, key: tr.increment(key), 2), (lambda tr, key: tr.delete(key), None)]
+)
+def test_a_handler_that_answers_its_own_write_ends_each_run(kvorum_db, write, value, batch):
+    """Only the answer to the program's write is committed, however often the subscription starts."""
+    db = kvorum_db
+    db.set(("item", 1), 1)
+    for _ in range(3):
+        subscription = kvorum.Subscription(db, "log", "item", batch=batch)
+        with pytest.raises(kvorum.InvalidRequestError, match="write nothing for the change"):
+            subscription.run(lambda tr, change: change.cleared or write(tr, change.key))
+        assert db.get(("item", 1)) == value
+
+
+@pytest.mark.parametrize(
+    "write",
+    [
+        lambda tr, key: tr.set((*key, "copy"), 1),
+        lambda tr, key: tr.set_versionstamped_key(key, 1),
+        lambda tr, key: tr.clear(begin=key, end="z"),
+    ],
+)
+def test_a_handler_may_write_no_followed_key_beside_that_of_its_change(kvorum_db, write):
+    """The initial values could be without end."""
+    db = kvorum_db
+    db.set(("item", 1), 1)
+    with pytest.raises(kvorum.InvalidRequestError, match="follow fewer keys"):
+        kvorum.Subscription(db, "log", "item").run(lambda tr, change: change.cleared or write(tr, change.key))
     assert [*db.items()] == [(("item", 1), 1)]
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._transactions.overlay import DEFAULT_FAMILY, UNDECIDED, Overlay, family_name
 from kvorum_client._transactions.undoable import UndoableOverlay
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 
 class WriteLog:
@@ -50,13 +53,12 @@ class WriteLog:
                 self._applied, self._overlay = 0, UndoableOverlay()
         del self.operations[length:]
 
-    def first_within(self, begin: bytes, end: bytes) -> bytes | None:
-        """The key of the first write that reaches into a range of the default family."""
-        for step in self.operations:
+    def within(self, begin: bytes, end: bytes, since: int) -> Iterator[Any]:
+        """The operations from the index ``since`` on that reach into a range of the default family."""
+        for step in self.operations[since:]:
             reaches_begin = (not step.value or step.value > begin) if step.type == "CLEAR_RANGE" else step.key >= begin
             if reaches_begin and step.key < end and family_name(step.column_family) == DEFAULT_FAMILY:
-                return bytes(step.key)
-        return None
+                yield step
 
 
 def _apply(overlay: Overlay, operations: list[Any]) -> None:

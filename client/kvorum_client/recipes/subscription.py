@@ -46,6 +46,8 @@ if TYPE_CHECKING:
     from kvorum_client.toolkit import Key, Seconds
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
+    _Item = tuple[Change, bytes | None, int | None]
+    """A change, its packed key unless it is ``cleared``, and the version of its commit unless it is initial."""
 
 FAMILY: Final = "kvorum.subscriptions"
 """Column family of the positions, so that no subscription hears of them."""
@@ -81,7 +83,8 @@ class AsyncSubscription:
     is active and the others stand by.
 
     The changes of one commit are handled in one transaction, unless that exceeds a transaction's size or time,
-    or conflicts until its timeout. The handler must not write the keys that the subscription follows.
+    or conflicts until its timeout. Of the followed keys, the handler may write only that of its change.
+    That write comes back as a change, for which the handler must not write the key again.
 
     The first change has ``cleared`` set and the key ``start``: the handler should drop all that it has derived. One
     change for each existing key follows. The subscription starts over in this way if its position is older than the
@@ -200,7 +203,7 @@ class AsyncSubscription:
         """Also the first time: what the handler keeps may have come by an import, without the position."""
         page = steps[0] = steps[0]._replace(starts_over=False)
         position = page.split(0)[0].position if page.events else page.position
-        await self._handle(lock, handler, [Change(self._start, None, cleared=True)], position)
+        await self._handle(lock, handler, [(Change(self._start, None, cleared=True), None, None)], position)
 
     async def _hand_out(self, lock: AsyncLock, handler: _Handler, steps: deque[Step]) -> None:
         """Handle one batch, in as few transactions as can hold it."""
@@ -212,7 +215,11 @@ class AsyncSubscription:
 
     async def _try(self, lock: AsyncLock, handler: _Handler, steps: list[Step]) -> bool:
         """Handle steps in one transaction; False if they have proved too much, so that the next one takes half."""
-        changes = [change_of(event, self._db.space, self._db.codec) for step in steps for event in step.events]
+        changes = [
+            (change_of(event, self._db.space, self._db.codec), event.key, None if step.is_page else event.version)
+            for step in steps
+            for event in step.events
+        ]
         count, position, is_commit = len(changes), steps[-1].position, self._is_one_commit(steps)
         is_patient = count <= 1 or (is_commit and count < self._hopeless)
         try:
@@ -238,7 +245,7 @@ class AsyncSubscription:
             _log.warning("subscription %r splits a commit of %d changes: %s", self._name, count, problem)
 
     async def _handle(
-        self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: Position, tries: float = math.inf
+        self, lock: AsyncLock, handler: _Handler, batch: list[_Item], position: Position, tries: float = math.inf
     ) -> None:
         """Commit the handler's writes together with the position after them."""
 
@@ -251,25 +258,41 @@ class AsyncSubscription:
             except LeaseLostError as problem:  # unlike that of a handler's own lock, this must not end the run
                 raise UnavailableError(str(problem)) from problem
             began = monotonic()
-            for change in batch:
+            for change, key, version in batch:
+                since = len(tr.client.scopes.log.operations)
                 await _call(handler, tr, change)
+                await self._must_not_feed_itself(tr.client, since, key, version)
             self._handled_s = monotonic() - began
-            self._must_not_feed_itself(tr.client)
             self._store(tr.client, position)
 
         await self._db.run(handled)
         self._handled_s = 0
 
-    def _must_not_feed_itself(self, tr: ClientTransaction) -> None:
-        key: Any = tr.scopes.log.first_within(*self._watched)
-        if key is not None:
+    async def _must_not_feed_itself(
+        self, tr: ClientTransaction, since: int, changed: bytes | None, version: int | None
+    ) -> None:
+        """Only the changed key may be written: another could come back as an initial value, which names no writer."""
+        for write in tr.scopes.log.within(*self._watched, since):
+            if write.key != changed or write.type == "CLEAR_RANGE":
+                advice = "follow fewer keys, or write only the key of the change"
+            elif version is not None and await self._has_committed(version):
+                advice = "write nothing for the change that comes from that write"
+            else:
+                continue
+            key: Any = write.key
             with contextlib.suppress(ValueError):  # the bound of a clear
                 key = self._db.space.unpack(key)
-            msg = (
-                f"the handler of subscription {self._name!r} writes {key!r}, which the subscription follows, so it "
-                "would handle its own writes without end: follow fewer keys, or write elsewhere"
-            )
-            raise InvalidRequestError(msg)
+            msg = f"the handler of subscription {self._name!r} writes {key!r}, which the subscription follows, so it "
+            raise InvalidRequestError(msg + f"could handle its own writes without end: {advice}")
+
+    async def _has_committed(self, version: int) -> bool:
+        """Whether the commit of this version was the subscription's own, and so has moved its position."""
+        before, after = self._db.client.transaction(), self._db.client.transaction()
+        before.set_read_version(version - 1)
+        after.set_read_version(version)
+        with contextlib.suppress(TransactionTooOldError):  # the next write of its own will be young enough
+            return await before.get(self._key, family=FAMILY) != await after.get(self._key, family=FAMILY)
+        return False
 
 
 async def _read_changes(reader: CommitReader) -> None:
