@@ -58,6 +58,10 @@ class TooLargeError(InvalidRequestError):
     """A value, a transaction, a conflict set or a mirror exceeds its size limit. Split it."""
 
 
+class CursorError(InvalidRequestError):
+    """The argument ``after`` of a page is damaged, or is the cursor of other pages."""
+
+
 class PermissionDeniedError(KvorumError):
     """The client has no valid credentials, or lacks the permission for this operation."""
 

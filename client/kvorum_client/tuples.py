@@ -1,5 +1,5 @@
 """
-Tuples as keys: packed, they sort as the tuples do.
+Tuples as keys. Packed, they sort by the type of each element and then by its value: all integers before all floats.
 
 The bytes are those of FoundationDB's tuple layer, so keys can move between the two, and every binding of FoundationDB
 can read them. Specification: design/tuple.md in FoundationDB's repository.
@@ -69,7 +69,7 @@ type Element = (
 
 def pack(items: tuple[Element, ...], prefix: bytes = b"") -> bytes:
     """
-    Encode a tuple to bytes that sort as the tuple does, preceded by ``prefix``.
+    Encode a tuple to bytes, preceded by ``prefix``.
 
     Raises:
         TypeError: An element has a type that cannot be encoded.

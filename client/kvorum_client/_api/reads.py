@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client._base.arguments import (
     as_bytes,
@@ -31,6 +31,18 @@ PAGE_PAIRS: Final = 10_000
 
 AGE_MAX_S: Final = 60.0
 """Oldest answer that can be asked for: nodes keep versions for five minutes, unless they are told otherwise."""
+
+
+type Scanned[T] = tuple[list[T], bytes | None]
+"""The keys or pairs of a reply; and the bound at which it has stopped, or None if it has the whole span."""
+
+
+class Scan[T](Protocol):
+    """Makes one request for a span. Unless ``anew`` is true, the reply is from the snapshot of the one before."""
+
+    async def __call__(
+        self, span: tuple[bytes, bytes], limit: int | None, *, reverse: bool, anew: bool
+    ) -> Scanned[T]: ...
 
 
 class Reads:
@@ -281,13 +293,37 @@ class Reads:
         request = self._range_request(begin, end, limit, reverse=reverse, family=family, consistency=consistency)
         return self._pages(request, limit, self._age(consistency, max_age_s))
 
-    def _scanner(self, max_age_s: float | None) -> Callable[..., AsyncIterator[list[KeyValue]]]:
-        """A `scan_pages` for several ranges. With an age, all are from one snapshot."""
-        request: dict[str, object] = {}  # keeps the version of its first page
+    def _scanner(self, max_age_s: float | None, *, one_moment: bool = False) -> Scan[KeyValue]:
+        """A `Scan` of pairs. With an age or ``one_moment``, all replies are from one snapshot."""
+        age_s = self._age(None, max_age_s)
+        version: object = None
 
-        def scan(begin: Data, end: Data, *, limit: int | None, reverse: bool) -> AsyncIterator[list[KeyValue]]:
-            request.update(self._range_request(begin, end, limit, reverse=reverse, family=None, consistency=None))
-            return self._pages(request, limit, self._age(None, max_age_s))
+        async def scan(span: tuple[bytes, bytes], limit: int | None, *, reverse: bool, anew: bool) -> Scanned[KeyValue]:
+            nonlocal version
+            request = self._range_request(*span, limit, reverse=reverse, family=None, consistency=None)
+            request["limit"] = min(limit or PAGE_PAIRS, PAGE_PAIRS)
+            if version is not None and (one_moment or age_s is not None or not anew):
+                request["read_version"] = version
+            if age_s is None and "read_version" not in request:
+                reply = await self.caller.call("getRange", request, prefer_leader=_wants_leader(self._consistency))
+            else:
+                reply = await self._aged_page(request, age_s or 0, None)
+            version = request["read_version"] if "read_version" in request else reply.read_version
+            return reply.key_values, _edge(reply, reverse=reverse)
+
+        return scan
+
+    def _key_scanner(self) -> Scan[bytes]:
+        """A `Scan` of keys."""
+        ask, newest = self._reader(None, None, None)
+        same = newest
+
+        async def scan(span: tuple[bytes, bytes], limit: int | None, *, reverse: bool, anew: bool) -> Scanned[bytes]:
+            nonlocal same
+            request = _bounds(*span, reverse=reverse) | {"limit": min(limit or 0, (1 << 31) - 1)}
+            reply = await ask("getKeys", request | (newest if anew else same))
+            same = {"read_version": reply.read_version}
+            return reply.keys, _edge(reply, reverse=reverse)
 
         return scan
 
@@ -351,6 +387,10 @@ class Reads:
 def _bounds(begin: Data, end: Data | None, limit: int | None = None, *, reverse: bool = False) -> dict[str, object]:
     begin, end = as_range(begin, end, limit)
     return {"begin_key": begin, "end_key": end, "reverse": bool(reverse)}
+
+
+def _edge(reply: Any, *, reverse: bool) -> bytes | None:
+    return binary(reply.next_key) + (b"\0" if reverse else b"") if reply.has_more else None
 
 
 def checked_age(max_age_s: float | None) -> float | None:

@@ -19,6 +19,7 @@ from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncT
 from kvorum_client.database.transactions.blocking import ReadTransaction, Transaction
 from kvorum_client.database.transactions.running import outside_transaction
 from kvorum_client.database.values.codecs import Codec
+from kvorum_client.database.values.pages import Page
 from kvorum_client.database.watches.blocking_changes import Changes
 from kvorum_client.database.watches.blocking_commits import Commits
 from kvorum_client.database.watches.blocking_mirror import Mirror
@@ -30,6 +31,7 @@ from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
     ConflictError,
+    CursorError,
     DatabaseFailedError,
     DatabaseInUseError,
     FutureVersionError,
@@ -75,6 +77,7 @@ __all__ = [
     "Commits",
     "ConflictError",
     "CounterOverflowError",
+    "CursorError",
     "Database",
     "DatabaseFailedError",
     "DatabaseInUseError",
@@ -95,6 +98,7 @@ __all__ = [
     "Observer",
     "OutcomeUnknownError",
     "OverloadedError",
+    "Page",
     "PermissionDeniedError",
     "ProtocolViolationError",
     "QuotaExceededError",

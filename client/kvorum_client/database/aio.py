@@ -12,6 +12,7 @@ from kvorum_client._base.interrupts import pass_on, sheltered
 from kvorum_client._connections.tokens import Token
 from kvorum_client.database import isolation
 from kvorum_client.database.locks.aio import AsyncLease, AsyncLock
+from kvorum_client.database.locks.closing import close_leases
 from kvorum_client.database.opening.embedded import embedded_client
 from kvorum_client.database.opening.owned import OwnedClient
 from kvorum_client.database.opening.url import parse
@@ -38,6 +39,7 @@ from kvorum_client.database.values.given import (
     to_be_stamped,
     ttl_of,
 )
+from kvorum_client.database.values.pages import Page
 from kvorum_client.database.values.selection import Selection
 from kvorum_client.database.values.swap import Swap, make_counter
 from kvorum_client.database.watches.changes import AsyncChanges
@@ -139,8 +141,11 @@ class AsyncDatabase:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections. A database and its subspaces share them, so this closes all of those."""
-        await self.client.close()
+        """Release all locks and leases, and close all connections; also those of the subspaces, which share them."""
+        try:
+            await close_leases(self.client)
+        finally:
+            await self.client.close()
 
     async def ping(self) -> bool:
         """Return True once the leader and a majority of the nodes have answered; otherwise raise as a read would."""
@@ -328,11 +333,11 @@ class AsyncDatabase:
 
         Args:
             start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
-            begin: The lower bound of the keys, inclusive. A number in a bound goes by value, for integers and floats.
+            begin: The lower bound of the keys, inclusive. Integers and floats sort and compare by value.
             end: The upper bound of the keys, exclusive.
             prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
                 ``("user", "ana")``.
-            limit: The maximum number of pairs.
+            limit: The maximum number of pairs. Keys that equal the last one, as 12.0 equals 12, come too.
             reverse: Iterate in descending key order.
             max_age: Seconds by which the pairs may be stale, as for `get`.
         """
@@ -352,10 +357,34 @@ class AsyncDatabase:
         reverse: bool = False,
     ) -> AsyncGenerator[Any]:
         """Iterate over the keys that `items` selects, without fetching values."""
-        selection = Selection(self.space, start, begin, end, prefix)
-        async for page in selection.pages(self.client.scan_key_pages, limit=limit, reverse=reverse):
+        selection, scan = Selection(self.space, start, begin, end, prefix), self.client._key_scanner()  # noqa: SLF001 - of this package
+        async for page in selection.pages(scan, limit=limit, reverse=reverse):
             for key in decode_keys(self.space, page, start):
                 yield key
+
+    async def page(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int = 100,
+        after: str | None = None,
+        reverse: bool = False,
+        max_age: Seconds | None = None,
+    ) -> Page[tuple[Any, Any]]:
+        """
+        Return a page of the pairs that `items` selects, from one snapshot. ``limit`` is at most 10,000.
+
+        ``after`` is the `Page.cursor` of an earlier page, of either direction.
+
+        Raises:
+            CursorError: ``after`` is damaged, or is the cursor of another ``start``.
+        """
+        scan = self.client._scanner(age_of(max_age), one_moment=True)  # noqa: SLF001 - of this package
+        pairs, cursor = await Selection(self.space, start, begin, end, prefix).page(scan, limit, after, reverse=reverse)
+        return Page([*decode_page(self.space, self.codec, pairs, start)], cursor)
 
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """Count the keys that `items` selects, in one snapshot. A node scans them."""

@@ -15,6 +15,7 @@ from kvorum_client.database.aio import AsyncDatabase, connect_async
 from kvorum_client.database.locks.blocking import Lease, Lock
 from kvorum_client.database.opening.embedded import EmbeddedClient, is_thread_of_node
 from kvorum_client.database.opening.loop_thread import loop_thread
+from kvorum_client.database.opening.owned import blocking_clients
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import OneAtATime, Transaction
 from kvorum_client.database.transactions.running import call_running
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from kvorum_client.database.opening.loop_thread import LoopThread
     from kvorum_client.database.values.codecs import Codec
     from kvorum_client.database.values.given import Bound, Pairs, Seconds
+    from kvorum_client.database.values.pages import Page
     from kvorum_client.database.watches.changes import AsyncChanges
     from kvorum_client.observer import Observer
     from kvorum_client.subspace import Key
@@ -69,7 +71,9 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
         DatabaseInUseError: Another process has opened the directory and does not share it.
     """
     # Not on the loop: while a directory opens, that renews the leases of other databases.
-    return Database(connect_async(url, codec=codec, observer=observer), loop_thread())
+    db = connect_async(url, codec=codec, observer=observer)
+    blocking_clients.add(db.client)
+    return Database(db, loop_thread())
 
 
 class Database:
@@ -103,7 +107,7 @@ class Database:
         self.close()
 
     def close(self) -> None:
-        """Close all connections. A database and its subspaces share them, so this closes all of those."""
+        """Release all locks and leases, and close all connections; also those of the subspaces, which share them."""
         if sys.is_finalizing():  # the threads have ended, and the connections end with the process
             return
         thread = self._thread
@@ -277,11 +281,11 @@ class Database:
 
         Args:
             start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
-            begin: The lower bound of the keys, inclusive. A number in a bound goes by value, for integers and floats.
+            begin: The lower bound of the keys, inclusive. Integers and floats sort and compare by value.
             end: The upper bound of the keys, exclusive.
             prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
                 ``("user", "ana")``.
-            limit: The maximum number of pairs.
+            limit: The maximum number of pairs. Keys that equal the last one, as 12.0 equals 12, come too.
             reverse: Iterate in descending key order.
             max_age: Seconds by which the pairs may be stale, as for `get`.
         """
@@ -302,9 +306,35 @@ class Database:
     ) -> Iterator[Any]:
         """Iterate over the keys that `items` selects, without fetching values."""
         db = self.db
-        selection = Selection(db.space, start, begin, end, prefix)
-        for page in self._steps(selection.pages(db.client.scan_key_pages, limit=limit, reverse=reverse)):
+        selection, scan = Selection(db.space, start, begin, end, prefix), db.client._key_scanner()  # noqa: SLF001 - of this package
+        for page in self._steps(selection.pages(scan, limit=limit, reverse=reverse)):
             yield from decode_keys(db.space, page, start)
+
+    def page(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int = 100,
+        after: str | None = None,
+        reverse: bool = False,
+        max_age: Seconds | None = None,
+    ) -> Page[tuple[Any, Any]]:
+        """
+        Return a page of the pairs that `items` selects, from one snapshot. ``limit`` is at most 10,000.
+
+        ``after`` is the `Page.cursor` of an earlier page, of either direction.
+
+        Raises:
+            CursorError: ``after`` is damaged, or is the cursor of another ``start``.
+        """
+        return self._run(
+            self.db.page(
+                start, begin=begin, end=end, prefix=prefix, limit=limit, after=after, reverse=reverse, max_age=max_age
+            )
+        )
 
     def _steps[T](self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
         run = self._thread.run

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from kvorum_client.tables._audit import Problem
 from kvorum_client.tables._errors import DuplicateError, NotPreparedError, UnreadableRecordError
-from kvorum_client.tables._pages import Page
 from kvorum_client.tables.aio import AsyncIndex, AsyncTable
 from kvorum_client.tables.blocking import Index, Table
 
@@ -14,7 +13,6 @@ __all__ = [
     "DuplicateError",
     "Index",
     "NotPreparedError",
-    "Page",
     "Problem",
     "Table",
     "UnreadableRecordError",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -11,6 +12,7 @@ from kvorum_client._base.inline import here, the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline
+from kvorum_client.database.locks.closing import held, must_be_open
 from kvorum_client.database.locks.renewal import Renewal
 from kvorum_client.errors import KvorumError
 
@@ -29,6 +31,7 @@ class Joining:
     """
 
     def __init__(self, client: KvorumClient, queue: bytes, holder: bytes, ttl: float) -> None:
+        must_be_open(client)
         self._client = client
         self._caller = client.caller
         self._ttl = ttl
@@ -38,6 +41,7 @@ class Joining:
         """When it was sent first."""
         self._may_be_done = False
         self._undoing: asyncio.Task[None] | None = None
+        held[self] = client, os.getpid()
 
     @staticmethod
     def is_possible(client: KvorumClient) -> bool:
@@ -96,7 +100,13 @@ class Joining:
             self._caller.join_in_doubt = False
         await lease.give_up()
 
+    async def close(self, closer: object) -> None:  # noqa: ARG002 - see `Held`
+        """Wait for the reply, which any thread may get: only that names the lease."""
+        while self in held:  # noqa: ASYNC110 - as above
+            await asyncio.sleep(0.01)
+
     def _close(self) -> None:
+        held.pop(self, None)
         give_back, self._return_identity = self._return_identity, None
         if give_back is not None:
             give_back()

@@ -14,6 +14,7 @@ from kvorum_client._base.cleaning_up import GRACE_S, see_through
 from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import Outage
+from kvorum_client.database.locks.closing import held, must_be_open
 from kvorum_client.database.locks.standby import standby_for
 from kvorum_client.errors import (
     CertificateRefusedError,
@@ -39,6 +40,9 @@ PAUSE_S: Final = 0.1
 
 DRIFT: Final = 0.01
 """By how much a lease ends earlier here than in the cluster, as a share of its time: clocks run unequally."""
+
+
+_CLOSED: Final = "the database was closed while its lock or lease was held"
 
 
 class _NewLeases:
@@ -117,6 +121,7 @@ class KeptLease:
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
         """Create a lease with a time to live of ``ttl`` seconds, and start renewing it."""
+        must_be_open(client)
         sent = the_loop().time()
         return cls(client, await client.grant_lease(ttl), ttl, sent)
 
@@ -282,7 +287,10 @@ class Renewal(KeptLease):
         self._process = os.getpid()
         self._alarm: asyncio.Timeout | None = None
         """Cancels the block, if that runs in a task."""
-        self._begun = self._ran_out = False
+        self._begun = self._ran_out = self._is_closed = False
+        self._block: tuple[asyncio.Task[object] | None, asyncio.Event] | None = None
+        """The task of its block, and the event of that block's end."""
+        held[self] = client, self._process
 
     def keep(self) -> None:
         """Have it renewed in time."""
@@ -318,6 +326,9 @@ class Renewal(KeptLease):
 
     async def begin_block(self) -> None:
         """From now on the running task is cancelled before the lease can end."""
+        if self._is_closed:  # its turn has come while the database was closing
+            raise _lost(_CLOSED)
+        self._block = asyncio.current_task(), asyncio.Event()
         self._alarm = await asyncio.timeout_at(self._end).__aenter__()
         self._begun = True
 
@@ -326,18 +337,42 @@ class Renewal(KeptLease):
     ) -> None:
         """Do `end` for the block of a task."""
         assert self._alarm is not None
+        assert self._block is not None
         if self._process == os.getpid():
             try:
                 await self._alarm.__aexit__(kind, problem, traceback)
             except TimeoutError:
                 self._ran_out = True
-        await self.end(problem)
+        try:
+            await self.end(problem)
+        finally:
+            self._block[1].set()
+
+    async def close(self, closer: asyncio.Task[object] | None) -> None:
+        """Revoke the lease for the task that closes the database. The block of another task has to end first."""
+        task, has_ended = self._block or (None, None)
+        if has_ended is not None and task is not None and task is not closer and not task.done():
+            if not self._stopped and not task.cancelling():  # a second cancellation would cut its clean-up short
+                self._is_closed = True
+                self.stop()
+                self._set_alarm(self._loop.time())
+            await has_ended.wait()
+        if self in held:
+            self._is_closed = True
+            self.stop()
+            await self._revoke()
+
+    async def _revoke(self) -> None:
+        await super()._revoke()
+        held.pop(self, None)
 
     async def end(self, problem: BaseException | None = None) -> None:
         """Revoke the lease; raises LeaseLostError if it has not lasted."""
         if self._process != os.getpid():
             return  # a forked child leaves the block; the lease is its parent's
         self.stop()
+        if self._is_closed and (problem is None or self._ran_out):
+            raise _lost(_CLOSED) from problem
         if self._ran_out:
             why = "" if self._refusal else ": the cluster could not be reached, or has ended it"
             msg = f"the lease was not renewed within {self._ttl:g} s{why}"
@@ -347,13 +382,14 @@ class Renewal(KeptLease):
     async def _revoke_now(self, problem: BaseException | None) -> None:
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
+            held.pop(self, None)
         except asyncio.CancelledError:
             if here.host is None:  # else the blocking caller has the loop do that
                 await see_through(self.give_up(), GRACE_S)
             raise
         except LeaseNotFoundError as error:
             pass_on(error)
-            if problem is None:
+            if problem is None and not self._is_closed:
                 msg = "the lease had ended in the cluster before its block did"
                 raise _lost(msg + self._stall + self._refusal) from None
         except KvorumError as error:

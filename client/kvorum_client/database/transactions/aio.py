@@ -17,7 +17,8 @@ from kvorum_client.database.values.codecs import (
     must_count,
 )
 from kvorum_client.database.values.given import bounds_to_clear, keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
-from kvorum_client.database.values.selection import Selection
+from kvorum_client.database.values.pages import Page
+from kvorum_client.database.values.selection import Selection, scan_of
 from kvorum_client.database.values.swap import Swap
 
 if TYPE_CHECKING:
@@ -61,8 +62,25 @@ class AsyncReadTransaction:
     ) -> list[tuple[Any, Any]]:
         """Return the (key, value) pairs that `AsyncDatabase.items` selects, in key order."""
         selection = Selection(self.space, start, begin, end, prefix)
-        pairs = await selection.listed(self._reads.get_range, limit=limit, reverse=reverse)
+        pairs = await selection.listed(scan_of(self._reads.get_range), limit=limit, reverse=reverse)
         return [*decode_page(self.space, self.codec, pairs, start)]
+
+    @to_await
+    async def page(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int = 100,
+        after: str | None = None,
+        reverse: bool = False,
+    ) -> Page[tuple[Any, Any]]:
+        """Return a page of the pairs that `items` selects, as `AsyncDatabase.page` does."""
+        selection = Selection(self.space, start, begin, end, prefix)
+        pairs, cursor = await selection.page(scan_of(self._reads.get_range), limit, after, reverse=reverse)
+        return Page([*decode_page(self.space, self.codec, pairs, start)], cursor)
 
 
 class AsyncTransaction(AsyncReadTransaction):
@@ -123,9 +141,8 @@ class AsyncTransaction(AsyncReadTransaction):
     ) -> list[Any]:
         """Return the keys that `items` selects, without fetching values."""
         selection = Selection(self.space, start, begin, end, prefix)
-        return [
-            *decode_keys(self.space, await selection.listed(self.client.get_keys, limit=limit, reverse=reverse), start)
-        ]
+        keys = await selection.listed(scan_of(self.client.get_keys), limit=limit, reverse=reverse)
+        return [*decode_keys(self.space, keys, start)]
 
     @to_await
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
@@ -224,7 +241,7 @@ class AsyncTransaction(AsyncReadTransaction):
     def clear(self, start: Key = (), *, begin: Bound = ..., end: Bound = ..., prefix: Bound = ...) -> None:
         """Delete all keys that `items` selects at the commit. Refuses a bound that is None or empty."""
         spans = Selection(self.space, start, **bounds_to_clear(begin=begin, end=end, prefix=prefix)).spans()
-        self.client._write_all("CLEAR_RANGE", [(first, last) for first, last in spans if first < last])  # noqa: SLF001 - packed here
+        self.client._write_all("CLEAR_RANGE", [*spans])  # noqa: SLF001 - packed here
 
     def cancel(self) -> None:
         """Cancel the transaction: none of its writes is committed."""

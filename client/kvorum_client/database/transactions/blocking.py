@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from kvorum_client.database.transactions.aio import AsyncReadTransaction, AsyncTransaction
     from kvorum_client.database.values.codecs import Codec
     from kvorum_client.database.values.given import Bound, HasId, Pairs, Seconds
+    from kvorum_client.database.values.pages import Page
     from kvorum_client.subspace import Key
 
 
@@ -58,6 +59,22 @@ class ReadTransaction:
         """Return the (key, value) pairs that `Database.items` selects, in key order."""
         return self._thread.run(
             self._reads.items(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
+        )
+
+    def page(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int = 100,
+        after: str | None = None,
+        reverse: bool = False,
+    ) -> Page[tuple[Any, Any]]:
+        """Return a page of the pairs that `items` selects, as `Database.page` does."""
+        return self._thread.run(
+            self._reads.page(start, begin=begin, end=end, prefix=prefix, limit=limit, after=after, reverse=reverse)
         )
 
 

@@ -1,35 +1,31 @@
-"""
-The keys that ``items``, ``keys``, ``count`` and ``clear`` select. A number in a bound goes by its value.
-
-Every integer is stored before every float. So the keys between two numbers lie in several spans of bytes.
-"""
+"""The keys that ``items``, ``keys``, ``page``, ``count`` and ``clear`` select, read in the order of `order`."""
 
 from __future__ import annotations
 
-import contextlib
 import math
 import sys
-from itertools import batched, product
+from bisect import bisect_left
+from itertools import batched
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.interrupts import pass_on
-from kvorum_client.subspace import _items
-from kvorum_client.tuples import SingleFloat, Versionstamp, pack, unpack
+from kvorum_client._base.arguments import as_range
+from kvorum_client.database.values.order import common, edges, has_floats, numbers, rank
+from kvorum_client.database.values.pages import read_page
+from kvorum_client.subspace import BEHIND_ALL
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+    from collections.abc import AsyncIterator, Awaitable, Callable
 
+    from kvorum_client._api.reads import Scan, Scanned
+    from kvorum_client.database.values.order import Span
+    from kvorum_client.results import KeyValue
     from kvorum_client.subspace import Key, Subspace
 
-type Span = tuple[bytes, bytes]
-type _Part = bytes | float
-"""A number, or what a key has between its numbers."""
+type _Bound = tuple[bytes, bool]
+"""A packed bound, and whether it is an end."""
 
 NUMBERS_MAX: Final = 8
-"""Each number of a bound doubles its spans."""
-
-_INTEGERS, _SINGLES, _FLOATS = b"\x0b", b"\x20", b"\x21"
-"""Where the elements of each type begin."""
+"""In a bound of ``count`` or ``clear``, whose spans double with each number."""
 
 
 class Selection:
@@ -38,128 +34,135 @@ class Selection:
     def __init__(
         self, space: Subspace, start: Key = (), begin: Key = None, end: Key = None, prefix: Key = None
     ) -> None:
-        self.stored = space.range(start, begin=begin, end=end, prefix=prefix)
-        """The span in the stored order. It is right for keys whose numbers have the types of the bounds."""
-        self._types: set[tuple[int, bool]] = set()
-        """The place of each number in the bounds, and whether it is a float."""
-        if begin is not None or end is not None:
-            self._space, self._start, self._prefix, self._begin, self._end = space, start, prefix, begin, end
-            self._stem, skip = space.pack(start), len(_items(start))
-            self._bounds = [None if each is None else [*_parts(_items(each)[skip:])] for each in (begin, end)]
-            self._types = {each for parts in self._bounds for each in _types(parts or ())}
+        self._whole, self._stem = space.range(start, prefix=prefix), space.pack(start)
+        self._bounds = [
+            (space._bound(name, key, start), name == "end")  # noqa: SLF001 - of this package
+            for name, key in (("begin", begin), ("end", end))
+            if key is not None
+        ]
+        self._numbers = [[each for _, each, _ in numbers(bound, len(self._stem))] for bound, _ in self._bounds]
+        if any(type(each) is float and math.isnan(each) for found in self._numbers for each in found):
+            msg = "a bound is nan, which is neither below nor above any key"
+            raise ValueError(msg)
 
     def spans(self) -> list[Span]:
-        """The spans of the selected keys, in order."""
-        if not self._types:
-            return [self.stored]
-        if any(len(_types(parts or ())) > NUMBERS_MAX for parts in self._bounds):
+        """The spans of the selected keys, in the stored order."""
+        if any(len(found) > NUMBERS_MAX for found in self._numbers):
             msg = f"a bound may have {NUMBERS_MAX} numbers after start: give more of its elements as start"
             raise ValueError(msg)
-        low, high = self._space.range(self._start, prefix=self._prefix)
-        begins, ends = ([] if parts is None else _edges(self._stem, parts) for parts in self._bounds)
-        above, below = (
-            batched([*(begins or [low]), high], 2, strict=True),
-            batched([low, *(ends or [high])], 2, strict=True),
-        )
-        return _common(_common(above, below), [(low, high)])
-
-    def pages[T](
-        self, read: Callable[..., AsyncIterator[list[T]]], *, limit: int | None, reverse: bool
-    ) -> AsyncIterator[list[T]]:
-        """The selected keys or pairs. ``read(begin, end, limit=, reverse=)`` gives those of one span."""
-        if not self._types or limit == 0:
-            return read(*self.stored, limit=limit, reverse=reverse)
-        if limit is None:
-            return self._by_value(read, self._space.range(self._start), None, reverse=reverse)
-        return self._pages(read, limit, reverse=reverse)
-
-    async def listed[T](self, get: Callable[..., Awaitable[list[T]]], *, limit: int | None, reverse: bool) -> list[T]:
-        """Like `pages`, for a read that gives all at once."""
-        if not self._types:
-            return await get(*self.stored, limit=limit, reverse=reverse)
-
-        async def read(*span: bytes, **options: Any) -> AsyncIterator[list[T]]:
-            yield await get(*span, **options)
-
-        return [each async for page in self.pages(read, limit=limit, reverse=reverse) for each in page]
+        return _within([self._whole], self._bounds, len(self._stem), None)
 
     async def count(self, count: Callable[[bytes, bytes], Awaitable[int]]) -> int:
         """How many keys are selected. ``count(begin, end)`` counts those of one span."""
-        return sum([await count(*each) for each in self.spans()])
+        return sum([await count(*each) for each in self.spans() or [(self._whole[0], self._whole[0])]])
 
-    async def _pages(self, read: Callable[..., Any], left: int, *, reverse: bool) -> AsyncIterator[list[Any]]:
-        """Read the stored span, as long as its keys have the types of the bounds. Else go on by value."""
-        low, high = self._space.range(self._start)
-        stands, is_first = False, self._last_key(reverse=reverse) is None
-        if not is_first or _common(spans := self.spans(), [self.stored]) == spans:
-            async with contextlib.aclosing(read(*self.stored, limit=left, reverse=reverse)) as pages:
-                async for page in pages:
-                    if not page:
-                        continue
-                    first, last = _key(page[0]), _key(page[-1])
-                    if not (stands := self._are_alike(first, last)):
-                        break
-                    low, high = (low, last) if reverse else (last + b"\x00", high)
-                    left -= len(page)
-                    yield page
-        if not stands:
-            go_on = self._first_page if is_first else self._by_value
-            async for page in go_on(read, (low, high), left, reverse=reverse):
+    def pages[T](
+        self, scan: Scan[T], *, limit: int | None, reverse: bool, gap: bytes | None = None
+    ) -> AsyncIterator[list[T]]:
+        """The selected keys or pairs beyond a gap, in lists of about one reply."""
+        as_range(b"", None, limit)
+        bounds = self._bounds if gap is None else [*self._bounds, (gap, reverse)]
+        return _Walk(self._whole, bounds, len(self._stem), reverse=reverse).pages(scan, limit)
+
+    async def listed[T](self, scan: Scan[T], *, limit: int | None, reverse: bool, gap: bytes | None = None) -> list[T]:
+        """All of `pages` at once."""
+        return [each async for page in self.pages(scan, limit=limit, reverse=reverse, gap=gap) for each in page]
+
+    async def page(
+        self, scan: Scan[KeyValue], limit: int, after: str | None, *, reverse: bool
+    ) -> tuple[list[KeyValue], str | None]:
+        """The pairs of a `Page`, and its cursor."""
+
+        def fetch(gap: bytes | None, size: int) -> Awaitable[list[KeyValue]]:
+            return self.listed(scan, limit=size, reverse=reverse, gap=gap)
+
+        return await read_page(self._stem, fetch, limit, after, reverse=reverse)
+
+
+def scan_of[T](get: Callable[..., Awaitable[list[T]]]) -> Scan[T]:
+    """The `Scan` of a transaction's ``get_range`` or ``get_keys``."""
+
+    async def scan(span: Span, limit: int | None, *, reverse: bool, anew: bool) -> Scanned[T]:  # noqa: ARG001 - one snapshot
+        found = await get(*span, limit=limit, reverse=reverse)
+        return found, _key(found[-1]) + (b"" if reverse else b"\0") if len(found) == limit else None
+
+    return scan
+
+
+class _Walk:
+    """
+    One read in the order of values, made of replies in the stored order.
+
+    Only the numbers of a list's last key can hide keys that belong before it. So a list is given out once the spans up
+    to that key are read.
+    """
+
+    def __init__(self, whole: Span, bounds: list[_Bound], skip: int, *, reverse: bool) -> None:
+        self._bounds, self._skip, self._reverse = bounds, skip, reverse
+        self._seen: list[bytes] = []
+        """The last key of each reply that was cut short. Spans are exact around these keys, and rough elsewhere."""
+        self._unread = _within([whole], bounds, skip, self._seen) or [(whole[0], whole[0])]
+        """An empty range is read too, so that a closed database or transaction raises."""
+        self._held: list[Any] = []
+        """What was read and not given out, ascending."""
+        self._reply_size = sys.maxsize
+
+    async def pages[T](self, scan: Scan[T], left: int | None) -> AsyncIterator[list[T]]:
+        """Equal keys stay together, also beyond the limit."""
+        anew = True
+        while left != 0 and (self._unread or self._held):
+            size = min(left or sys.maxsize, self._reply_size)
+            if wanted := self._wanted(size):
+                span = wanted[-1 if self._reverse else 0]
+                self._note(span, *await scan(span, left, reverse=self._reverse, anew=anew))
+                anew = False
+            else:
+                page = self._take(size)
+                left, anew = left and max(left - len(page), 0), True
                 yield page
 
-    async def _first_page(
-        self, read: Callable[..., Any], rest: Span, left: int, *, reverse: bool
-    ) -> AsyncIterator[list[Any]]:
-        """A full page looks into every span. The next page no longer has both bounds, and would miss a type."""
-        seen: list[bytes] = []
-        for span in sorted(_common(self.spans(), [rest]), reverse=reverse):
-            async for page in read(*span, limit=left or 1, reverse=reverse):
-                seen += map(_key, page[:1])
-                if left:
-                    left -= len(page)
-                    yield page
-        found = self._types_of(seen)
-        if not left and any({(place, False), (place, True)} <= found for place, _ in self._types):
-            msg = "the keys between these bounds have both integers and floats, so pages would miss some: give no limit"
-            raise ValueError(msg)
+    def _rank(self, found: Any) -> list[Any]:
+        return rank(_key(found), self._skip)
 
-    async def _by_value(
-        self, read: Callable[..., Any], rest: Span, left: int | None, *, reverse: bool
-    ) -> AsyncIterator[list[Any]]:
-        may_resume = left is not None or not reverse  # backwards, only the limit tells a page from a bound
-        spans = [self.stored] if may_resume and await self._resumes(read, reverse=reverse) else self.spans()
-        for span in sorted(_common(spans, [rest]), reverse=reverse):
-            async for page in read(*span, limit=left, reverse=reverse):
-                yield page
-                if (left := left and left - len(page)) == 0:
-                    return
+    def _wanted(self, size: int) -> list[Span]:
+        """The unread spans that may have one of the next ``size`` keys."""
+        if len(self._held) < size or not self._unread:
+            return self._unread
+        last = (_key(self._held[-size]), False) if self._reverse else (_key(self._held[size - 1]) + b"\0", True)
+        return _within(self._unread, [last], self._skip, self._seen)
 
-    async def _resumes(self, read: Callable[..., Any], *, reverse: bool) -> bool:
-        """Whether the read goes on after a stored key. Pages follow the stored order, or they would skip keys."""
-        key = self._last_key(reverse=reverse)
-        if key is None or not self._are_alike(key):
-            return False
-        return any([page async for page in read(key, key + b"\x00", limit=1, reverse=False)])
+    def _note(self, span: Span, found: list[Any], edge: bytes | None) -> None:
+        """Take in a reply."""
+        low, high = span if edge is None else (edge, span[1]) if self._reverse else (span[0], edge)
+        self._unread = common(self._unread, [(b"", low), (high, self._unread[-1][1])])
+        if not found:
+            return
+        if edge is not None:
+            self._reply_size = len(found)
+            self._seen.append(_key(found[-1]))
+        keys = [*map(_key, self._held)]
+        held = self._held = sorted([*self._held, *found], key=_key) if keys else found[:: -1 if self._reverse else 1]
+        keys += found if isinstance(found[0], bytes) else [each.key for each in found]
+        if has_floats(keys, self._skip):
+            held.sort(key=self._rank)
+        for bound in self._bounds:
+            self._drop_beyond(bound)
 
-    def _last_key(self, *, reverse: bool) -> bytes | None:
-        """The last key of the previous page, if a bound has the form of one."""
-        if reverse:
-            return None if self._end is None else self._space.pack(self._end)
-        if self._begin is not None and _items(self._begin)[-1:] == (None,):
-            return self._space.pack(self._begin)[:-1]
-        return None
+    def _drop_beyond(self, bound: _Bound) -> None:
+        """A rough span has brought keys that are not selected: drop them, and read no more of their kind."""
+        held, (key, is_end) = self._held, bound
+        if held and (self._rank(held[-1 if is_end else 0]) >= (edge := self._rank(key))) == is_end:
+            at = bisect_left(held, edge, key=self._rank)
+            self._held = held[:at] if is_end else held[at:]
+            self._unread = _within(self._unread, [bound], self._skip, self._seen)
 
-    def _are_alike(self, *keys: bytes) -> bool:
-        """Whether the keys show the type of each number in the bounds, and not the other one."""
-        found = self._types_of(keys)
-        return all((place, is_float) in found and (place, not is_float) not in found for place, is_float in self._types)
-
-    def _types_of(self, keys: Iterable[bytes]) -> set[tuple[int, bool]]:
-        try:
-            return {each for key in keys for each in _types(_parts(unpack(key, len(self._stem))))}
-        except ValueError as problem:  # decoding that key raises it
-            pass_on(problem)
-            return set()
+    def _take(self, size: int) -> list[Any]:
+        step = -1 if self._reverse else 1
+        held = self._held[::step]
+        while size < len(held) and self._rank(held[size]) == self._rank(held[size - 1]):
+            size += 1
+        self._held = held[size:][::step]
+        return held[:size]
 
 
 def _key(found: Any) -> bytes:
@@ -167,40 +170,13 @@ def _key(found: Any) -> bytes:
     return key
 
 
-def _parts(elements: Iterable[Any], null: bytes = b"\x00") -> Iterator[_Part]:
-    for each in elements:
-        if isinstance(each, tuple | list) and not isinstance(each, Versionstamp | SingleFloat):
-            yield from (b"\x05", *_parts(each, b"\x00\xff"), b"\x00")
-        elif isinstance(each, int | float) and not isinstance(each, bool):
-            yield each
+def _within(spans: list[Span], bounds: list[_Bound], skip: int, seen: list[bytes] | None) -> list[Span]:
+    """Narrow spans to the bounds. With ``seen``, they may stay too wide for spellings that none of those keys has."""
+    for bound, is_end in bounds:
+        guides = None if seen is None else (bound, *seen)
+        if is_end:
+            inside = [b"", *edges(bound, skip, guides, BEHIND_ALL)]
         else:
-            yield null if each is None else pack((each,))
-
-
-def _types(parts: Iterable[_Part]) -> set[tuple[int, bool]]:
-    return {(place, isinstance(each, float)) for place, each in enumerate(parts) if not isinstance(each, bytes)}
-
-
-def _edges(stem: bytes, parts: list[_Part]) -> list[bytes]:
-    """The keys from the first edge on have reached the bound, those from the second on have not, and so on."""
-    if not parts:
-        return [stem]
-    head, *rest = parts
-    if isinstance(head, bytes):
-        return _edges(stem + head, rest)
-
-    def at(number: float) -> list[bytes]:
-        return _edges(pack((number,), stem), rest if number == head else [])
-
-    if isinstance(head, int):
-        near = float(max(-sys.float_info.max, min(head, sys.float_info.max)))
-        return [*at(head), stem + _FLOATS, *at(near if near >= head else math.nextafter(near, math.inf))]
-    if math.isnan(head):
-        msg = "a bound is nan, which is neither below nor above any key"
-        raise ValueError(msg)
-    whole = at(math.ceil(head)) if math.isfinite(head) else [stem + (_SINGLES if head > 0 else _INTEGERS)]
-    return [*whole, stem + _SINGLES, *at(head)]
-
-
-def _common(these: Iterable[tuple[bytes, ...]], those: Iterable[tuple[bytes, ...]]) -> list[Span]:
-    return [(max(a, c), min(b, d)) for (a, b), (c, d) in product(these, those) if max(a, c) < min(b, d)]
+            inside = [*edges(bound, skip, guides, b""), bound[:skip] + BEHIND_ALL]
+        spans = common(spans, batched(inside, 2, strict=True))
+    return spans

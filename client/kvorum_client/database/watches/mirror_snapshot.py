@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database.values.codecs import JsonCodec, decode_listed
+from kvorum_client.database.values.order import has_floats, rank
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -61,7 +62,10 @@ class MirrorSnapshot(Mapping[Any, Any]):
         return self._stored(self._space.pack(key)) is not None
 
     def __iter__(self) -> Iterator[Any]:
-        return (self._space.unpack(key) for page in self._pages for key in sorted(page))
+        keys, skip = [key for page in self._pages for key in sorted(page)], len(self._space.prefix)
+        if has_floats(keys, skip):
+            keys.sort(key=partial(rank, at=skip))
+        return map(self._space.unpack, keys)
 
     def __len__(self) -> int:
         return self._count

@@ -76,7 +76,7 @@ def test_clear_takes_both_types_by_value(db):
     """Keys that are no numbers stay."""
     db.set_many({("price", price): 1 for price in (5, 10, 15, 20, 9.5, 12.5, 20.5, "none")})
     db.clear("price", begin=("price", 10), end=("price", 19.5))
-    assert [price for _, price in db.keys("price")] == ["none", 5, 20, 9.5, 20.5]
+    assert [price for _, price in db.keys("price")] == ["none", 5, 9.5, 20, 20.5]
 
 
 @pytest.mark.parametrize("shape", SHAPES.values(), ids=SHAPES)
@@ -95,56 +95,36 @@ def test_reads_without_a_limit_give_what_clear_deletes(db, shape):
         assert count == len(forwards) == len(before) - db.count("k"), bounds
 
 
-def paged(db, bounds, limit, reverse):
-    seen = []
-    while page := [*db.keys("k", limit=limit, reverse=reverse, **bounds)]:
-        seen += page
-        bounds = bounds | ({"end": page[-1]} if reverse else {"begin": (*page[-1], None)})
-    return seen
+def test_limit_takes_equal_keys_together(db):
+    """A bound could not tell them apart, so the next page would skip one."""
+    db.set_many([(("price", price), 1) for price in (10, 12.5, 12.0, 12, 15)])
+    assert repr([price for _, price in db.keys("price", limit=2)]) == "[10, 12, 12.0]"
+    assert repr([price for _, price in db.keys("price", limit=3, reverse=True)]) == "[15, 12.5, 12.0, 12]"
+    assert [*db.keys("price", limit=0)] == []
+    with pytest.raises(kvorum.InvalidRequestError, match="negative"):
+        [*db.keys("price", limit=-1)]
 
 
-@pytest.mark.parametrize(
-    ("names", "reverse"), [(["begin"], False), (["end"], False), (["begin", "end"], False), (["begin"], True)]
-)
-def test_pages_give_what_clear_deletes_or_are_refused(db, names, reverse):
-    """Only a range with both types is refused."""
-    chance, refused = random.Random(4), 0
-    for _ in range(80):
-        db.clear("k")
-        db.set_many({("k", number): 1 for number in chance.choices(NUMBERS, k=5)})
-        bounds, limit = {name: ("k", chance.choice(NUMBERS)) for name in names}, chance.choice([1, 2, 9])
-        selected = between(db.keys("k"), **bounds)
-        try:
-            seen = paged(db, bounds, limit, reverse)
-        except ValueError:
-            refused += 1
-            assert {type(number) for _, number in selected} == {int, float}, bounds
-            assert len(selected) >= limit
-        else:
-            assert set(map(repr, seen)) >= set(map(repr, selected)), (bounds, limit)
-    assert refused
-
-
-def test_page_that_holds_the_whole_range_has_both_types(db):
-    """Also in a transaction."""
-    db.set_many({("price", price): 1 for price in (10, 12.5, 15, 25)})
-    wanted, end = [("price", 10), ("price", 15), ("price", 12.5)], ("price", 20)
-    assert [*db.keys("price", end=end, limit=4)] == db.run(lambda tr: tr.keys("price", end=end, limit=4)) == wanted
-    assert [*db.keys("price", end=end, limit=0)] == []
-    with pytest.raises(ValueError, match="both integers and floats"):
-        db.run(lambda tr: tr.items("price", end=end, limit=2))
+@pytest.mark.parametrize("padding", [(), ("x" * 10_228,), (0,) * 300], ids=["short", "longest", "many numbers"])
+def test_any_key_can_end_a_page(db, padding):
+    """Also one that is longer when it is spelt with the other type."""
+    keys = [("k", *padding, number) for number in (1, 2, 3)]
+    db.set_many(dict.fromkeys(keys, 1))
+    first = db.page("k", limit=1)
+    assert first.items + db.page("k", limit=1, after=first.cursor).items == [(key, 1) for key in keys[:2]]
+    assert [*db.keys("k", begin=(*keys[0], None), limit=1)] == keys[1:2]
 
 
 def test_open_range_leaves_out_the_other_types_lower_keys(db):
     """All floats are stored after the bound."""
     db.set_many({("price", price): 1 for price in (5, 15, 0.5, 12.5)})
-    assert [*db.keys("price", begin=("price", 10))] == [("price", 15), ("price", 12.5)]
+    assert [*db.keys("price", begin=("price", 10))] == [("price", 12.5), ("price", 15)]
     assert db.count("price", begin=("price", 10)) == 2
 
 
 @pytest.mark.parametrize("reverse", [False, True])
 def test_pages_reach_every_key_of_both_types_once(db, reverse):
-    """By value, the page after 100 would skip the floats."""
+    """A 32-bit float is stored between the two types."""
     db.set_many({("k", number): 1 for number in (1, 50, 100, 0.5, 2.5, 70.5, SingleFloat(3.0))})
     seen, bound = [], {}
     while page := [*db.keys("k", limit=1, reverse=reverse, **bound)]:
@@ -174,23 +154,35 @@ async def listed(items):
 
 
 @simulated
-async def test_page_that_finds_its_own_type_takes_one_request(site):
-    """Only a first page takes another one, if the other type is stored outside of its bounds."""
+async def test_each_number_of_a_key_adds_at_most_one_request(site):
+    """Text adds none, and neither does a read that gets all keys at once."""
     db, counter = await connect(site, "A")
-    await db.set_many({("k", number): 1 for number in range(30)})
-    after, end = {"begin": ("k", 10, None)}, {"end": ("k", 20)}
-    for bounds, count in (
-        (after, 1),
-        (after | end, 1),
-        ({"begin": ("k", 10)}, 1),
-        (end | {"reverse": True}, 1),
-        (end, 2),
+    shapes = {"text": str, "one": int, "five": lambda n: (2030, 1, 2, 3, n)}
+    await db.set_many({(name, shape(n)): 1 for name, shape in shapes.items() for n in range(10, 40)})
+    for start, options, count in (
+        ("text", {"limit": 5}, 1),
+        ("text", {"limit": 5, "begin": ("text", "20", None)}, 1),
+        ("one", {}, 1),
+        ("one", {"limit": 5, "reverse": True}, 1),
+        ("one", {"limit": 5}, 2),
+        ("one", {"limit": 5, "begin": ("one", 20, None)}, 2),
+        ("one", {"limit": 5, "end": ("one", 20), "reverse": True}, 2),
+        ("five", {"limit": 5, "begin": ("five", (2030, 1, 2, 3, 20), None)}, 6),
     ):
-        assert await counter.of(listed(db.items("k", limit=50, **bounds))) == ["getRange"] * count
-        assert await counter.of(listed(db.keys("k", limit=50, **bounds))) == ["getKeys"] * count
+        for read in (db.items, db.keys):
+            assert len(await counter.of(listed(read(start, **options)))) == count, (start, options)
+        assert len(await counter.of(db.page(start, **options))) == count, (start, options)
 
 
-@pytest.mark.parametrize("read", ["count", "items"])
+@simulated
+async def test_keys_outside_of_the_bounds_are_not_read_through(site):
+    """The bound has the other type, so the first request begins too early."""
+    db, counter = await connect(site, "A")
+    await db.set_many({("k", 1.0, n): 1 for n in range(200)})
+    assert len(await counter.of(listed(db.keys("k", begin=("k", 1, 100), limit=2)))) < 10
+
+
+@pytest.mark.parametrize("read", ["count", "items", "keys", "page", "max_age"])
 @simulated
 async def test_several_spans_are_read_from_one_snapshot(site, read):
     """Between the requests, a key moves from the last span to the first."""
@@ -200,7 +192,7 @@ async def test_several_spans_are_read_from_one_snapshot(site, read):
 
     async def call_and_move(method, fields, **options):
         reply = await call(method, fields, **options)
-        if fields.get("begin_key") == db.space.pack(("k", 1, 3)):
+        if "begin_key" in fields and await other.exists(("k", 2, 0)):
             await other.delete(("k", 2, 0))
             await db.set(("k", 1, 6), 1)
         return reply
@@ -208,8 +200,13 @@ async def test_several_spans_are_read_from_one_snapshot(site, read):
     db.client.caller.call = call_and_move
     if read == "count":
         assert await db.count("k", begin=begin) == 2
+    elif read == "keys":
+        assert await listed(db.keys("k", begin=begin)) == [("k", 1, 5), ("k", 2, 0)]
+    elif read == "page":
+        assert (await db.page("k", begin=begin)).items == [(("k", 1, 5), 1), (("k", 2, 0), 1)]
     else:
-        assert await listed(db.items("k", begin=begin, max_age=0)) == [(("k", 1, 5), 1), (("k", 2, 0), 1)]
+        found = await listed(db.items("k", begin=begin, max_age=0 if read == "max_age" else None))
+        assert found == [(("k", 1, 5), 1), (("k", 2, 0), 1)]
     assert await other.exists(("k", 1, 6))
 
 
@@ -225,3 +222,19 @@ async def test_transaction_conflicts_with_a_new_key_of_the_other_type(site):
 
     await db.run(body)
     assert seen == [[], [("k", 12.5)]]
+
+
+@pytest.mark.parametrize(("added", "runs"), [(1.5, 2), (2.0, 2), (2.5, 1), (9, 1)])
+@simulated
+async def test_full_page_conflicts_only_with_keys_up_to_its_last_one(site, added, runs):
+    """Of either type."""
+    (db, _), (other, _), seen = await connect(site, "A"), await connect(site, "B"), []
+    await db.set_many({("k", number): 1 for number in (1, 2, 3)})
+
+    async def body(tr):
+        seen.append(await tr.keys("k", limit=2))
+        await other.set_if_absent(("k", added), 1)
+        tr.set("out", 1)
+
+    await db.run(body)
+    assert len(seen) == runs

@@ -121,22 +121,29 @@ def test_cursors_lead_through_the_bounds(db, reverse):
         last = read(limit=2, reverse=reverse, after=first.cursor)
         assert re.fullmatch(r"[\w-]+", first.cursor)
         assert (ids(first) + ids(last), last.cursor) == (expected[:: -1 if reverse else 1], None)
+        assert ids(read(limit=2, reverse=not reverse, after=first.cursor)) == ids(first)[::-1]
+
+
+def test_cursors_of_release_0_14_stay_valid():
+    with kvorum.connect("memory:") as db:
+        orders, *_ = shop(db, 6)
+        assert ids(orders.page(db, after="ND33_phRs2MbFQE")) == [2, 3, 4, 5]
+        assert ids(orders.page(db, after="Pbr9cFkGDJg4FQQ", reverse=True)) == [3, 2, 1, 0]
 
 
 def test_foreign_and_forged_cursors_are_refused(db):
-    """Of another direction, value, index, table or subspace; changed, cut, or no cursor at all."""
+    """Of another value, index, table or subspace; changed, cut, or no cursor at all."""
     orders, by_number, by_customer = shop(db, 3)
     shop(db / "other", 3)
     good = by_customer.page(db, "ana", limit=1).cursor
     foreign = [
-        by_customer.page(db, "ana", limit=1, reverse=True),
         by_customer.page(db, limit=1),
         by_customer.page(db / "other", "ana", limit=1),
         by_number.page(db, limit=1),
         orders.page(db, limit=1),
     ]
     for cursor in [page.cursor for page in foreign] + [good[:-2], good + "A", "A" + good, "", "é", "a", 7]:
-        with pytest.raises(kvorum.InvalidRequestError, match="no cursor of these pages"):
+        with pytest.raises(kvorum.CursorError, match="no cursor of these pages"):
             by_customer.page(db, "ana", after=cursor)
     with pytest.raises(kvorum.InvalidRequestError, match="no cursor of these pages"):
         by_customer.page(db, "bo", after=good)
