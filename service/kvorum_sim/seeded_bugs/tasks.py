@@ -69,7 +69,7 @@ MODEL_BUGS: Final = (
         "own key ends a chain",
         0,
         "A task that enqueues its successor under its own key gets its own job back.",
-        (Edit(f"{_TASKS}._stored.store:Store.put", ((" and not self._hands_on(tr, holder, behind)", ""),)),),
+        (Edit(f"{_TASKS}._stored.store:Store.put", ((" and not self._hands_on(tr, holder, behind, record)", ""),)),),
         tests=_MODEL,
         reason="simulated jobs have no keys",
     ),

@@ -197,13 +197,13 @@ class Meeting(Model):
         )
 
     def put(self, job):
-        same = (each for each in self.jobs if job.key and (each.task, each.key) == (job.task, job.key))
+        same = (each for each in self.jobs[::-1] if job.key and (each.task, each.key) == (job.task, job.key))
         # Only a worker tells some followers of an expiry, so the model asks for their state.
         holder = next((each for each in same if each.expires > 0 and each.handle.info().state not in FINISHED), None)
         expires = datetime.fromtimestamp(1, UTC) if job.expires < 0 else job.expires if job.expires < math.inf else None
         options = {"key": job.key, "priority": job.priority, "after": [each.handle for each in job.after]}
         job.handle = self.app.tasks[job.task].using(expires=expires, **options).enqueue(job.name, job.gate)
-        if holder:
+        if holder and job.after in ([], holder.after):
             assert job.handle.id == holder.handle.id, "a key was not honoured"
             holder.expires = max(holder.expires, job.expires)
         else:

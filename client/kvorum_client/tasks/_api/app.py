@@ -123,6 +123,7 @@ class Task[**P, R]:
             at: The earliest time at which the job may run: a datetime with a time zone, or a Unix timestamp.
             key: A deduplication key. While a job of this task with this key waits, enqueuing returns that job and adds
                 none. While it runs, enqueuing adds one successor, which further calls return.
+                A job with another ``after`` is no duplicate, and becomes a successor too.
             priority: The job's priority, overriding the task's.
             queue: The name of the job's queue, overriding the task's.
             meta: A small JSON object, stored as `JobInfo.meta`.
@@ -130,7 +131,7 @@ class Task[**P, R]:
                 through `current_job`.
             expires: The deadline for the job to start: seconds after the enqueue, or a datetime with a time zone.
             timeout: Seconds after which an attempt is stopped, overriding the task's timeout.
-            rerun: With ``key``. If False, a running job gets no successor, unless it enqueues one itself.
+            rerun: With ``key``. If False, no job gets a successor, unless it enqueues one itself.
         """
         given: dict[str, tuple[Any, Callable[[Any], object]]] = {
             "at": (at, _moment),

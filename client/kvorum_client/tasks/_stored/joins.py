@@ -176,6 +176,7 @@ async def _settle(
 ) -> None:
     """Take in the state of some predecessors, and release the follower if it has nothing left to wait for."""
     tr.add_read_conflict_key(schema.JOB.key(store.space, follower["id"]))
+    found = _with_turn(follower, found)
     await _take_results(store, tr, follower, found)
     _mark(store, tr, follower["id"], _to_mark(found, is_new=is_new))  # also for a failed follower, which may be retried
     if is_stuck(follower):
@@ -188,6 +189,23 @@ async def _settle(
             await _fail(store, tr, follower, each, job)
             return
     await _check_witness(store, tr, follower, found)
+
+
+def may_await(follower: Record) -> list[str]:
+    """The ids of a follower's predecessors, and of the job that had its key."""
+    return [*follower.get("after", ()), *filter(None, [follower.get("behind")])]
+
+
+def _with_turn(follower: Record, found: dict[str, Record | None]) -> dict[str, Record | None]:
+    """A successor awaits only the end of the job that had its key. So any such end counts as done, without a result."""
+    ahead = follower.get("behind", "")
+    if (
+        ahead not in found
+        or ahead in follower.get("after", ())
+        or ((job := found[ahead]) and job["state"] in UNFINISHED)
+    ):
+        return found
+    return found | {ahead: {"id": ahead, "state": "done", "result": ""}}
 
 
 async def _bury(store: Store, tr: Transaction, job_id: str) -> None:
@@ -239,7 +257,7 @@ async def _check_witness(store: Store, tr: Transaction, follower: Record, found:
 
 async def _witness(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> str | None:
     """The last predecessor that a follower awaits. ``tr`` depends on its key. If all were found, nothing is read."""
-    if "after" not in follower or not found.keys() >= {*follower["after"]}:
+    if "after" not in follower or not found.keys() >= {*may_await(follower)}:
         last = await tr.get_keys(*schema.AWAITED.range(store.space, follower["id"]), limit=1, reverse=True)
         return store.parse(last[0]).id if last else None
     witness = max((each for each, job in found.items() if job is None or job["state"] != "done"), default=None)

@@ -241,6 +241,7 @@ class Store(schema.Keys):
         Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is.
 
         The job that is named as ``behind`` hands its key on, and the new job stays delayed until that job has finished.
+        With `ANY_RUNNING`, so does a job that waits for other predecessors than the new one.
         """
         await self.check_format(tr, mark=True)
         record = fields | {"id": fields.get("id") or job_clock.new_id(), "attempts": 0}
@@ -248,11 +249,14 @@ class Store(schema.Keys):
         before = await joins.predecessors(self, tr, record) if "after" in record else None
         if "key" in record:
             holder = await self._holder(tr, record)
-            if holder is not None and not self._hands_on(tr, holder, behind):
+            if holder is not None and not self._hands_on(tr, holder, behind, record):
                 await self._stand_for(tr, holder, record)
                 return holder["id"]
             if holder is not None:
                 record |= {"state": "delayed", "behind": holder["id"]}
+                if before is not None and holder["state"] != "running":  # in a long line, asking would be slow
+                    await self._unstrand(tr, holder, record)
+                    before |= await joins.read(self, tr, [holder["id"]])
             tr.set(self._unique(record), encode(record["id"]))
         record = self.attach(tr, record if before is None else joins.held(record), "arguments", arguments)
         self.move(tr, [(None, record)])
@@ -263,27 +267,37 @@ class Store(schema.Keys):
             await joins.link(self, tr, record, before)
         return record["id"]
 
-    def _hands_on(self, tr: Transaction, holder: Record, behind: str | None) -> bool:
+    def _hands_on(self, tr: Transaction, holder: Record, behind: str | None, wanted: Record) -> bool:
         """Whether the holder of a key gets a successor."""
         if behind != ANY_RUNNING:
             return holder["id"] == behind
         if holder["state"] != "running":  # a claim may come before the commit
             tr.add_read_conflict_key(schema.JOB.key(self.space, holder["id"]))
-        return holder["state"] == "running"
+        return holder["state"] == "running" or ("after" in wanted and wanted["after"] != holder.get("after"))
 
     async def _stand_for(self, tr: Transaction, holder: Record, wanted: Record) -> None:
         """Have the holder of a key stand for a new job: in a queue with workers, and until that job would expire."""
-        for old in filter(None, (holder, await self._predecessor(tr, holder))):
-            new = joins.prolonged(self, tr, old, wanted.get("expires")) if old is holder else old
+        if (new := joins.prolonged(self, tr, holder, wanted.get("expires"))) is not holder:
+            self._amend(tr, holder, new)
+        await self._unstrand(tr, new, wanted)
+
+    async def _unstrand(self, tr: Transaction, holder: Record, wanted: Record) -> None:
+        """Move the holder of a key, and the jobs that hold it back, out of queues that no worker takes."""
+        old: Record | None = holder
+        while old is not None:
             if await self._is_stranded(tr, old, wanted):
                 lane = old["lane"] if old["lane"].endswith(joins.LANE) else wanted["lane"]
-                new = new | {"queue": wanted["queue"], "lane": lane}
-            if new is not old:
-                tr.add_read_conflict_key(key := schema.JOB.key(self.space, old["id"]))
-                if old["state"] == "running":  # its entry and its hooks are its worker's
-                    tr.set(key, encode(new))
-                else:
-                    self.move(tr, [(old, new)])
+                self._amend(tr, old, old | {"queue": wanted["queue"], "lane": lane})
+            elif old is not holder:
+                return
+            old = await self._predecessor(tr, old)
+
+    def _amend(self, tr: Transaction, old: Record, new: Record) -> None:
+        tr.add_read_conflict_key(key := schema.JOB.key(self.space, old["id"]))
+        if old["state"] == "running":  # its entry and its hooks are its worker's
+            tr.set(key, encode(new))
+        else:
+            self.move(tr, [(old, new)])
 
     async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
         """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""
@@ -309,14 +323,26 @@ class Store(schema.Keys):
 
     async def _predecessor(self, tr: Transaction, record: Record) -> Record | None:
         """The unfinished job that holds this one back."""
-        return await self.unfinished(tr, record.get("behind")) if record["state"] == "delayed" else None
+        return await self.ahead_of(tr, record) if record["state"] == "delayed" else None
+
+    async def ahead_of(self, tr: Transaction, record: Record) -> Record | None:
+        """The unfinished job that a successor is behind, also by way of successors that were cancelled."""
+        job, seen = record, set[str]()
+        while "behind" in job and job["id"] not in seen:
+            seen.add(job["id"])
+            found = (await joins.read(self, tr, [job["behind"]]))[job["behind"]]
+            if found is None or found["state"] != "cancelled":
+                return found if found and found["state"] in UNFINISHED else None
+            job = found
+        return None
 
     async def _hand_back_keys(self, tr: Transaction, removed: list[Record]) -> None:
-        """After successors were cancelled or deleted, their unfinished predecessors have the keys again."""
-        ids = [each["behind"] for each in removed if "behind" in each and each["state"] == "delayed"]
-        for stored in await tr.get_many(schema.JOB.key(self.space, each) for each in ids):
-            if stored and (record := damage.load(stored))["state"] in UNFINISHED and "key" in record:
-                tr.set(self._unique(record), encode(record["id"]))
+        """After the last successors were cancelled or deleted, their unfinished predecessors have the keys again."""
+        successors = [each for each in removed if "behind" in each and "key" in each and each["state"] == "delayed"]
+        for each, holder in zip(successors, await tr.get_many(map(self._unique, successors)), strict=True):
+            if holder is None and (ahead := await self.ahead_of(tr, each)) is not None:
+                tr.add_read_conflict_key(schema.JOB.key(self.space, ahead["id"]))
+                tr.set(self._unique(each), encode(ahead["id"]))
 
     async def _is_stranded(self, tr: Transaction, holder: Record, wanted: Record) -> bool:
         """Whether a job is in another queue than the wanted one, and no worker there takes it."""
@@ -442,8 +468,8 @@ class Store(schema.Keys):
         state = record["state"]
         if state not in {"dead", "cancelled", "delayed"}:
             return f"it is {state}"
-        if await self.unfinished(tr, record.get("behind")) is not None:
-            return f"job {record['behind']} has its key"
+        if (ahead := await self.ahead_of(tr, record)) is not None:
+            return f"job {ahead['id']} has its key"
         if state == "delayed":
             return "it waits for other jobs" if "held" in record or "broken" in record else None
         holder = await self._holder(tr, record) if "key" in record else None

@@ -75,7 +75,7 @@ class Survey:
     async def _behind(self, tr: Transaction, followers: list[Record]) -> list[str]:
         """The ids of the followers that a review would change."""
         store = self._store
-        pairs = [(job["id"], each) for job in followers for each in job.get("after", ())]
+        pairs = [(job["id"], each) for job in followers for each in joins.may_await(job)]
         links = await tr.snapshot.get_many(schema.AWAITED.key(store.space, *pair) for pair in pairs)
         awaited: dict[str, list[str]] = {}
         for (job_id, each), link in zip(pairs, links, strict=True):
