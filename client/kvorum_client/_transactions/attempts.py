@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client._base.inline import on_loop
 from kvorum_client._base.interrupts import is_interrupt, pass_on
@@ -66,12 +66,14 @@ class Attempts:
             caller.bind(self._deadline.loop)
         self._contender = Contender(contention, self._deadline, caller.random)
         self._transaction: Transaction | None = None
+        self._kept: dict[int, Any] = {}
 
     def begin(self) -> Transaction:
         """Return a new transaction for the next attempt."""
         if self._left is not None:
             self._left -= 1
         self._transaction = Transaction(self._caller, timeout_s=self._timeout_s, contender=self._contender)
+        self._transaction.kept = self._kept
         return self._transaction
 
     async def again(self, problem: KvorumError) -> None:

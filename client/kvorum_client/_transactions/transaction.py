@@ -95,6 +95,8 @@ class Transaction:
 
     given: Scope | None = None
     """The scope whose view of the transaction this is; see `ScopedView`."""
+    kept: dict[int, Any] | None = None
+    """What all attempts of one retry loop share: the records of the iterators that they were given."""
 
     def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
         self.caller = caller

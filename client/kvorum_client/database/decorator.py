@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import functools
 import inspect
+import itertools
+from annotationlib import Format
 from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, Concatenate, overload
 
@@ -11,11 +13,12 @@ from kvorum_client.database.aio import AsyncDatabase
 from kvorum_client.database.blocking import Database
 from kvorum_client.database.transactions.aio import AsyncTransaction
 from kvorum_client.database.transactions.blocking import Transaction
+from kvorum_client.database.transactions.iterators import for_this_run, is_consumable
 from kvorum_client.database.transactions.pending import joined_step
 from kvorum_client.database.transactions.running import call_running
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 
 @overload
@@ -57,13 +60,14 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
 
     The function may run several times, so it must have no side effects outside the transaction. For an `AsyncDatabase`,
     write ``async def``. The database may be any argument, so methods can be decorated too; the first database or
-    transaction counts.
+    transaction counts. Each run gets the same items from an iterator or a file among the arguments.
 
     When the function is called with a transaction, it joins that transaction. Joined functions take turns. If one
     raises, its writes are undone, and its caller may go on.
 
     Raises:
         TypeError: The function is a generator, or it is called without a database or a transaction.
+        RuntimeError: The function must run again, and an argument cannot give its items again.
     """
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         msg = (
@@ -103,10 +107,21 @@ def _run(
 def _call_with(
     function: Callable[..., Any], place: int | str, arguments: tuple[Any, ...], options: dict[str, Any], stand_in: Any
 ) -> Any:
-    """Call the function with one argument replaced."""
+    """Call the function with one argument replaced, and with its iterators at their first items."""
+    if any(map(is_consumable, map(type, (*arguments, *options.values())))):
+        client = getattr(stand_in, "transaction", stand_in).client
+        arguments = tuple(for_this_run(client, *each) for each in zip(arguments, _names(function), strict=False))
+        options = {name: for_this_run(client, each, name) for name, each in options.items()}
     if isinstance(place, str):
         return function(*arguments, **{**options, place: stand_in})
     return function(*arguments[:place], stand_in, *arguments[place + 1 :], **options)
+
+
+def _names(function: Callable[..., Any]) -> Iterator[str]:
+    """The name of each positional argument, without an end."""
+    parameters = inspect.signature(function, annotation_format=Format.STRING).parameters.values()
+    names = [each.name for each in parameters if each.kind < each.VAR_POSITIONAL]
+    return itertools.chain(names, map("number {}".format, itertools.count(len(names) + 1)))
 
 
 def _join_async(tr: AsyncTransaction, function: Callable[[AsyncTransaction], Any]) -> Any:

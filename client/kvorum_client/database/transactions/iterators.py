@@ -1,0 +1,120 @@
+"""Gives each run of a transaction's function the same items from an iterator or a file among its arguments."""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import io
+from collections import deque
+from collections.abc import Sized
+from itertools import groupby
+from typing import Any, Final, Self, cast
+
+_NAMED_FILE: Final = "_TemporaryFileWrapper"
+"""What `tempfile.NamedTemporaryFile` returns is no iterator, but wraps one."""
+_NO_STAND_IN: Final = (Sized, contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager, groupby)
+"""A stand-in lacks the methods of the first three, and the groups of the last are used up too."""
+
+
+@functools.lru_cache
+def is_consumable(kind: type) -> bool:
+    """Whether reading uses up the objects of a class."""
+    return hasattr(kind, "__next__") or hasattr(kind, "__anext__") or kind.__name__ == _NAMED_FILE
+
+
+def for_this_run(client: Any, given: Any, name: str) -> Any:
+    """Return what a run of the transaction ``client`` gets for an argument. Raises if earlier runs have used it up."""
+    if not is_consumable(given.__class__) or callable(given) or (kept := getattr(client, "kept", None)) is None:
+        return given
+    if (tape := kept.get(id(given))) is None:
+        tape = _Tape(given, client.scopes)
+        kept[id(given)] = kept[id(tape.stand_in)] = tape
+    if tape.run is not client.scopes:
+        if tape.is_spent or (tape.start is not None and given.closed):
+            msg = f"the transaction must run again, but its argument {name} is used up: pass a list instead"
+            raise RuntimeError(msg)
+        tape.run, tape.again = client.scopes, deque(tape.taken)
+        if tape.start is not None:
+            given.seek(tape.start)
+    return tape.stand_in
+
+
+class _Tape:
+    """What the runs have taken from one argument."""
+
+    def __init__(self, source: Any, run: object) -> None:
+        self.source, self.stand_in, self.run = source, source, run
+        self.taken, self.again = list[Any](), deque[Any]()
+        self.start: int | None = None
+        self.is_spent = False
+        """Whether items may have left the source that no run can get again."""
+        if isinstance(source, io.IOBase) or type(source).__name__ == _NAMED_FILE:
+            self._note_start()
+        elif isinstance(source, _NO_STAND_IN) and not hasattr(source, "execute"):
+            self.is_spent = True
+        elif not hasattr(source, "execute") or getattr(source, "description", "") is not None:  # else it has no rows
+            self.stand_in = _Replay(self) if hasattr(source, "__next__") else _AsyncReplay(self)
+
+    def _note_start(self) -> None:
+        """A file that has nothing to read, such as a log, stays where it is."""
+        if not (file := self.source).closed and file.readable():
+            self.is_spent = True
+            with contextlib.suppress(OSError):  # a pipe, or a text file after `next`
+                start = file.tell()
+                if not file.writable() or file.seek(0, io.SEEK_END) != start:
+                    file.seek(start)
+                    self.start = start
+                self.is_spent = False
+
+    def __enter__(self) -> list[Any]:
+        return self.taken
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        self.is_spent |= kind not in {None, StopIteration, StopAsyncIteration}  # a generator ends with its error
+
+
+class _StandIn:
+    """Has the class and the attributes of the tape's source."""
+
+    _kvorum_tape: _Tape
+
+    def __init__(self, tape: _Tape) -> None:
+        vars(self)["_kvorum_tape"] = tape
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> type:
+        return cast("type", self._kvorum_tape.source.__class__)
+
+    def __getattr__(self, name: str) -> Any:
+        found = getattr((tape := self._kvorum_tape).source, name)
+        if name.startswith("execute") and not tape.taken:  # each run makes the cursor's rows anew
+            tape.stand_in = tape.source
+        tape.is_spent |= callable(found) and tape.stand_in is self
+        return found
+
+    def __setattr__(self, name: str, value: object) -> None:
+        setattr(self._kvorum_tape.source, name, value)
+
+
+class _Replay(_StandIn):
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        if (tape := self._kvorum_tape).again:
+            return tape.again.popleft()
+        with tape as taken:
+            taken.append(item := next(tape.source))
+        return item
+
+
+class _AsyncReplay(_StandIn):
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Any:
+        if (tape := self._kvorum_tape).again:
+            return tape.again.popleft()
+        with tape as taken:
+            taken.append(item := await anext(tape.source))
+        return item
