@@ -10,7 +10,8 @@ from collections.abc import Coroutine
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from kvorum_client._base.inline import on_loop
+from kvorum_client._base.inline import here, on_loop
+from kvorum_client.database.transactions.running import running
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -87,21 +88,21 @@ class Step[T](Pending[T]):
     It wraps the work only when it starts. So a step that is cancelled before that closes the work, and Python does not
     warn of a forgotten ``await``.
 
-    With ``owns_view``, the transaction is a view that was made for this work. It names the step's scope from its start.
+    ``own`` is the view that was made for a joined function. It names the step's scope, and is the running transaction.
     """
 
-    __slots__ = ("_owns_view", "_transaction")
+    __slots__ = ("_own", "_transaction")
 
-    def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool = False) -> None:
+    def __init__(self, transaction: Transaction, work: Coroutine[Any, Any, T], *, own: Any = None) -> None:
         self._work = work
         self._has_run_as_task = False
-        self._owns_view = owns_view
+        self._own = own
         self._transaction: Transaction | None = transaction
         """None once it has started."""
 
     def _started(self) -> Coroutine[Any, Any, T]:
         if self._transaction is not None:
-            self._work, self._transaction = _in_turn(self._transaction, self._work, owns_view=self._owns_view), None
+            self._work, self._transaction = _in_turn(self._transaction, self._work, self._own), None
         return self._work
 
     def __await__(self) -> Generator[Any, Any, T]:
@@ -120,16 +121,17 @@ class Step[T](Pending[T]):
         return CoroutineType  # libraries, such as anyio, test a call with `inspect.iscoroutine`
 
 
-async def _in_turn[T](transaction: Transaction, work: Coroutine[Any, Any, T], *, owns_view: bool) -> T:
+async def _in_turn[T](transaction: Transaction, work: Coroutine[Any, Any, T], own: Any) -> T:
     with contextlib.closing(work):
         turn = transaction.turn()
         try:
             with turn:
-                if owns_view:
+                if own is not None:
                     transaction.given = turn.scope
                 if turn.must_wait:
                     await on_loop(turn.wait())
-                return await work
+                with contextlib.nullcontext() if own is None or here.host else running(own):
+                    return await work
         except BaseException as problem:
             transaction._fail_if_torn(turn, problem)  # noqa: SLF001 - of this package
             raise
@@ -145,7 +147,7 @@ def joined_step[T](own: Any, work: Coroutine[Any, Any, T]) -> Step[T]:
     """The same for the call of a joined function, which has got the `AsyncTransaction` ``own`` for itself."""
     if type(work) is CoroutineType:  # else it is a call of kvorum that a plain ``def`` has returned
         _note(own, work, "a joined function was not awaited: write `await {}(...)`".format)
-    return Step(own.client, work, owns_view=True)
+    return Step(own.client, work, own=own)
 
 
 def _note(tr: Any, work: Coroutine[Any, Any, Any], complaint: Callable[[str], str]) -> None:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import inspect
 import os
+import threading
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
+from kvorum_client._base.inline import here
 from kvorum_client.errors import TransactionClosedError
 
 if TYPE_CHECKING:
@@ -18,25 +22,39 @@ WAY_OUT: Final = "to act whether or not a running transaction commits, write `wi
 
 @dataclass(slots=True)
 class _Call:
-    """One call of a transaction's function. The asyncio tasks that it starts share this, and may outlive it."""
+    """One call of a transaction's function. The tasks and threads that inherit its context may outlive it."""
 
     tr: Any
+    owner: asyncio.Task[Any] | int | None
+    """The function's task, or its thread; None for `outside_transaction`, which holds for all heirs and for good."""
+    outer: _Call | None
     has_raised: bool = False
 
 
 _present: Final[ContextVar[_Call | None]] = ContextVar("the call of a transaction's function", default=None)
 
 
+def _innermost(call: _Call | None) -> _Call | None:
+    """The nearest call that has not ended."""
+    while call is not None and call.tr is None and call.owner is not None:
+        call = call.outer
+    return call
+
+
+def _this_task() -> asyncio.Task[Any] | None:
+    return (loop := asyncio._get_running_loop()) and asyncio.current_task(loop)  # noqa: SLF001 - raises no error
+
+
 def call_running[T](tr: Any, function: Callable[..., T], *arguments: Any) -> T:
     """Call a blocking function with ``tr`` as the running transaction. No signal's handler can skip the way back."""
-    before, call = _present.get(), _Call(tr)
+    call = _Call(tr, threading.get_ident(), _innermost(before := _present.get()))
     try:
         _present.set(call)
         result, call.tr = function(*arguments), None
         _present.set(before)
         return result  # noqa: TRY300 - a handler may raise at any line
     except BaseException:
-        call.tr, call.has_raised = None, True
+        call.tr = None
         _present.set(before)
         raise
 
@@ -44,7 +62,10 @@ def call_running[T](tr: Any, function: Callable[..., T], *arguments: Any) -> T:
 @contextlib.contextmanager
 def running(tr: Any) -> Iterator[None]:
     """The same for a block. A handler that raises in ``__enter__`` or ``__exit__`` leaves it to the collector."""
-    before, call = _present.get(), _Call(tr)
+    before = _present.get()
+    call = (
+        _Call(None, None, None) if tr is None else _Call(tr, _this_task() or threading.get_ident(), _innermost(before))
+    )
     try:
         _present.set(call)
         yield
@@ -81,14 +102,47 @@ def given_or_running(tr: Any, kind: type = object) -> Any:
     """Return ``tr`` if it is given, else the running transaction, which must be of this ``kind``, else None."""
     if tr is not None or (call := _present.get()) is None:
         return tr
-    if call.has_raised:
+    if call.has_raised and (task := _this_task()) and _was_left(call.owner, task):
         msg = f"this call belongs to a transaction whose function has raised; {WAY_OUT}"
         raise TransactionClosedError(msg)
-    if call.tr is not None and not isinstance(call.tr, kind):
+    if (call := _innermost(call)) is None or (tr := call.tr) is None:
+        return None
+    if not isinstance(tr, kind):
         msg = "in an async transaction, write `await task.aenqueue(...)`, or use the other async calls and AsyncQueue"
         msg += f"; a blocking transaction takes only blocking calls; {WAY_OUT}"
         raise TypeError(msg)
-    return call.tr
+    if isinstance(call.owner, int):  # beside gevent, kvorum's loop makes the calls of a blocking caller
+        is_own = call.owner == threading.get_ident() or here.runs is not None
+    else:
+        is_own = _works_for(call.owner, _this_task())
+    if not is_own:
+        msg = "this task or thread began in a transaction's function, which is not waiting for it: to join, pass tr"
+        msg += f", or call a @transactional function with tr; {WAY_OUT}"
+        raise RuntimeError(msg)
+    return tr
+
+
+def _works_for(owner: object, task: Any) -> bool:
+    """Whether a task is the owner, or is awaited only by tasks that work for the owner."""
+    if task is owner or task is None:
+        return task is owner
+    for callback, _ in task._callbacks or ():  # noqa: SLF001 - the call graph does not say how a task is awaited
+        if isinstance(group := getattr(callback, "__self__", None), asyncio.TaskGroup) and not vars(group)["_exiting"]:
+            return False  # the group may be older than the function, and serve others
+    return bool(waiters := _waiters(task)) and all(_works_for(owner, each) for each in waiters)
+
+
+def _was_left(owner: object, task: Any) -> bool:
+    """Whether a task is the rest of a `asyncio.gather` that has failed in the owner, or in a task that has ended."""
+    for callback, _ in task._callbacks or ():  # noqa: SLF001 - the call graph has forgotten that gather
+        is_gather = getattr(callback, "__qualname__", "") == "gather.<locals>._done_callback"
+        if is_gather and inspect.getclosurevars(callback).nonlocals["outer"].done():
+            return any(each is owner or (each and each.done()) for each in callback.__defaults__ or ())
+    return any(_was_left(owner, each) for each in _waiters(task))
+
+
+def _waiters(task: asyncio.Future[Any]) -> list[asyncio.Future[Any]]:
+    return [each.future for each in getattr(asyncio.capture_call_graph(task, limit=0), "awaited_by", ())]
 
 
 def must_be_outside(name: str) -> None:

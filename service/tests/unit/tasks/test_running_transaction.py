@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -270,7 +271,7 @@ async def test_conflict_repeats_no_job(site):
 @pytest.mark.parametrize("raises", [False, True])
 @simulated
 async def test_asyncio_task_that_outlives_the_function(site, raises):
-    """After a return it is on its own. After an error it is refused, as the rest of a `gather` must be."""
+    """The task is on its own, however the function has ended."""
     program, ended, left = Program(site, "a"), asyncio.Event(), []
 
     async def late():
@@ -285,6 +286,129 @@ async def test_asyncio_task_that_outlives_the_function(site, raises):
     with contextlib.suppress(LookupError):
         await program.db.run(body)
     ended.set()
-    with pytest.raises(kvorum.TransactionClosedError) if raises else contextlib.nullcontext():
-        await left[0]
-    assert (await program.queue.astats()).waiting == (not raises)
+    await asyncio.gather(*left)
+    assert (await program.queue.astats()).waiting == 1
+
+
+@pytest.mark.parametrize("is_nested", [False, True])
+@simulated
+async def test_rest_of_a_failed_gather_stores_no_job(site, is_nested):
+    """The rest was a part of the transaction, and has missed its end."""
+    program, ended, outcome = Program(site, "a"), asyncio.Event(), asyncio.Future()
+
+    async def late():
+        await ended.wait()
+        try:
+            outcome.set_result(await program.nap.aenqueue(1))
+        except kvorum.KvorumError as problem:
+            outcome.set_result(problem)
+
+    async def fails():
+        raise LookupError
+
+    async def body(tr):
+        await asyncio.gather(body(None)) if tr and is_nested else await asyncio.gather(late(), fails())
+
+    with pytest.raises(LookupError):
+        await program.db.run(body)
+    ended.set()
+    assert isinstance(await outcome, kvorum.TransactionClosedError)
+
+
+async def in_a_group(work):
+    async with asyncio.TaskGroup() as group:
+        group.create_task(work)
+
+
+WAITS = {
+    "gather": asyncio.gather,
+    "TaskGroup": in_a_group,
+    "wait_for": lambda work: asyncio.wait_for(work, 30),
+    "shield": asyncio.shield,
+    "task": asyncio.create_task,
+    "wait": lambda work: asyncio.wait([asyncio.create_task(work)]),
+    "nested": lambda work: asyncio.gather(in_a_group(work)),
+}
+
+
+@pytest.mark.parametrize("wait", WAITS.values(), ids=WAITS)
+async def test_task_that_the_function_waits_for_joins(wait):
+    """The task's job is stored by the commit, and not by the rollback."""
+    async with kvorum.connect_async("memory:") as db:
+        app = kvorum.Tasks(db)
+
+        async def helper(number):
+            await asyncio.sleep(0)
+            await app.named("pay").aenqueue(number)
+
+        @kvorum.transactional
+        async def order(_tr, number):
+            await wait(helper(number))
+            return 1 / number
+
+        with pytest.raises(ZeroDivisionError):
+            await order(db, 0)
+        await order(db, 1)
+        assert [job.arguments[0] for job in await app.queue().ajobs("waiting")] == [[1]]
+
+
+@pytest.mark.parametrize("start", ["plain", "older group", "joined function", "also awaited by another"])
+async def test_shared_task_puts_no_job_into_the_transaction_that_started_it(start):
+    """The shared task is refused while the function runs, unless it calls a joined function."""
+    async with kvorum.connect_async("memory:") as db, asyncio.TaskGroup() as older:
+        app, calls, shared = kvorum.Tasks(db), asyncio.Queue(), []
+        pay = app.named("pay")
+
+        async def serve():
+            while (asked := await calls.get()) is not None:
+                try:
+                    asked[1].set_result(await asked[0]())
+                except RuntimeError as problem:
+                    asked[1].set_exception(problem)
+
+        def ask(call):
+            calls.put_nowait((call, answer := asyncio.Future()))
+            return answer
+
+        @kvorum.transactional
+        async def begin(_tr):
+            shared.append((older if start == "older group" else asyncio).create_task(serve()))
+
+        @kvorum.transactional
+        async def joined(_tr):
+            await pay.aenqueue("undone")
+
+        async def body(tr):
+            await (begin if start == "joined function" else begin.__wrapped__)(tr)
+            if start == "also awaited by another":
+                older.create_task(asyncio.wait(shared))
+                asyncio.gather(*shared)
+                await asyncio.sleep(0)
+            with pytest.raises(RuntimeError, match="pass tr"):
+                await ask(pay.aenqueue)
+            await ask(lambda: joined(tr))
+            await ask(lambda: pay.using(tr=tr).aenqueue("undone"))
+            raise LookupError
+
+        try:
+            with pytest.raises(LookupError):
+                await db.run(body)
+            await ask(lambda: pay.aenqueue("later"))
+        finally:
+            calls.put_nowait(None)
+        assert [job.arguments[0] for job in await app.queue().ajobs("waiting")] == [["later"]]
+
+
+def test_thread_that_inherits_the_context_does_not_join(shop):
+    """Every thread of free-threaded Python inherits it."""
+    contexts = []
+
+    def body(_tr):
+        contexts.append(contextvars.copy_context())
+        with pytest.raises(RuntimeError, match="pass tr"):
+            pool.submit(contexts[0].run, shop.pay.enqueue).result()
+
+    with ThreadPoolExecutor(1) as pool:
+        rolled_back(shop.db, body)
+        pool.submit(contexts[0].run, shop.pay.enqueue).result()
+    assert shop.bank.stats().waiting == 2
