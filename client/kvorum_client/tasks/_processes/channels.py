@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import gc
 import io
@@ -12,7 +13,8 @@ import stat
 import sys
 import time
 from multiprocessing.popen_fork import Popen
-from typing import Final, NamedTuple
+from pathlib import Path
+from typing import Any, Final, NamedTuple
 
 from kvorum_client._base.beside_gevent import RealLoop
 from kvorum_client._base.interrupts import pass_on
@@ -21,6 +23,7 @@ from kvorum_client.tasks._processes.inherited import SETTLE_S, instances
 from kvorum_idl import descriptors
 
 _DATAGRAMS: Final = "a datagram socket"
+_SQLITE: Final = b"SQLite format 3\0"
 
 
 class Channel(NamedTuple):
@@ -45,6 +48,7 @@ def _shared() -> list[Channel]:
     found = descriptors.open_now()
     own = _own_inodes(found)
     files = {each.fileno(): each.name for each in instances(io.FileIO) if not each.closed}
+    files = _opened_in_c(found) | files
     channels = []
     for number, status in found.items():
         try:
@@ -53,6 +57,34 @@ def _shared() -> list[Channel]:
         except OSError as problem:  # closed meanwhile, or a socket that is not connected
             pass_on(problem)
     return channels
+
+
+def _opened_in_c(found: dict[int, os.stat_result]) -> dict[int, str]:
+    """
+    The paths of files without a Python object, such as SQLite's, apart from those of a ``file:`` database.
+
+    An empty file, such as a lock, has nothing to read. A mapped one, such as a font or a model, is read in memory.
+    """
+    paths, mapped = dict[int, str](), ""
+    with contextlib.suppress(OSError):  # only Linux has it
+        mapped = Path("/proc/self/maps").read_text(errors="surrogateescape")
+    held = [found[each.descriptor] for each in _not_for_children() if getattr(each, "descriptor", -1) in found]
+    has_sqlite = "sqlite3" in sys.modules and bool(instances(sys.modules["sqlite3"].Connection))
+    for number in (number for number, status in found.items() if stat.S_ISREG(status.st_mode)):
+        with contextlib.suppress(OSError):  # closed meanwhile, or open only for writing
+            path = Path(f"/proc/self/fd/{number}").readlink()
+            if found[number].st_size:
+                counts = f" {path}\n" not in mapped or os.pread(number, len(_SQLITE), 0) == _SQLITE
+            else:
+                counts = has_sqlite  # a new database
+            if counts and not any(os.path.samestat(folder.stat(), own) for folder in path.parents for own in held):
+                paths[number] = str(path)
+    return paths
+
+
+def _not_for_children() -> list[Any]:
+    """The sockets and the directories that the owner of a ``file:`` database holds."""
+    return [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
 
 
 def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
@@ -67,7 +99,7 @@ def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
 
 def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
     """Those of the standard streams, of pipes that only tell of a process's end, and of what kvorum makes anew."""
-    sockets = [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
+    sockets = _not_for_children()
     for each in instances(RealLoop, Connection):
         if isinstance(each, RealLoop):
             sockets += [vars(each)["_ssock"], vars(each)["_csock"]]

@@ -10,11 +10,14 @@ import logging
 import os
 import random
 import signal
+import site
 import sys
+import sysconfig
 import threading
 import time
 import weakref
 from pathlib import Path
+from types import CellType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, Final
 
 from kvorum_idl import clock
@@ -24,6 +27,8 @@ OWN_THREADS: Final = ("kvorum", "rocksdb")
 SETTLE_S: Final = 0.2
 """A thread that was joined takes a moment to vanish."""
 _FILES: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+_CONTAINERS: Final = (dict, list, tuple, set, CellType, SimpleNamespace)
+_KVORUM: Final = ("kvorum.", "kvorum_client", "kvorum_idl")
 
 
 def lost_threads() -> list[str]:
@@ -53,6 +58,34 @@ def _threads() -> list[str]:
 def instances(*kinds: type) -> list[Any]:
     """All objects of these classes that are not frozen."""
     return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+
+
+def has_process_lock(tasks: list[Any]) -> bool:
+    """
+    Whether the program has made a lock or a value of `multiprocessing`, which only forks can share.
+
+    The search leaves out installed libraries: the locks of a progress bar or a pool may well be one for each child.
+    """
+    if "multiprocessing.synchronize" not in sys.modules:
+        return False
+    packages = {str(getattr(each, "__module__", "")).partition(".")[0] for each in tasks}
+    libraries = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
+    modules = {name: vars(each) for name, each in [*sys.modules.items()] if type(each) is ModuleType}
+    own = {
+        name
+        for name, names in modules.items()
+        if name.partition(".")[0] in packages or not (names.get("__file__") or libraries[0]).startswith(libraries)
+    } - {name for name in modules if name.startswith(_KVORUM)}
+    left, seen = [*tasks, *(modules[name] for name in own)], set[int]()
+    while left:
+        kind = type(each := left.pop())
+        home = str(getattr(each if issubclass(kind, type | FunctionType) else kind, "__module__", ""))
+        if home.startswith("multiprocessing.") and not callable(each) and hasattr(each, "acquire"):
+            return True
+        if id(each) not in seen and (home in own or issubclass(kind, _CONTAINERS)):
+            seen.add(id(each))
+            left += filter(gc.is_tracked, gc.get_referents(each))
+    return False
 
 
 def _flush(objects: list[Any]) -> None:
@@ -89,6 +122,9 @@ class Inherited:
                     each.state = type(each)().state
         if numpy := sys.modules.get("numpy.random"):
             numpy.seed()  # it may keep a normal deviate in stock
+        if sqlite := sys.modules.get("sqlite3"):
+            with contextlib.suppress(sqlite.Error):
+                sqlite.connect(os.devnull).close()  # SQLite seeds its generator anew when a fork opens a file
         for finalizer in [*vars(weakref.finalize)["_registry"]]:
             finalizer.atexit = False
         getattr(sys.modules.get("multiprocessing.process"), "_children", set()).clear()

@@ -25,7 +25,7 @@ from kvorum_client.tasks._api.settings import UsageError
 from kvorum_client.tasks._logging import logs
 from kvorum_client.tasks._processes import channels, child, forker
 from kvorum_client.tasks._processes.child import Messages
-from kvorum_client.tasks._processes.inherited import Inherited, flush_files, lost_threads
+from kvorum_client.tasks._processes.inherited import Inherited, flush_files, has_process_lock, lost_threads
 from kvorum_client.tasks._processes.program import traits
 from kvorum_client.toolkit import never_own
 from kvorum_idl.clock import monotonic
@@ -74,6 +74,9 @@ def fork_server(
             try:
                 if program is None:
                     msg = "work has no load="
+                    raise _TrialError(msg)
+                if has_process_lock([each.function for each in app.tasks.values()]):
+                    msg = "the import has made a lock or a value of multiprocessing, which only forks can share"
                     raise _TrialError(msg)
                 log.info("%s, so each child imports the program itself", why)
                 server = undo.enter_context(_spawned(program.with_names_of(app), settings.level))
