@@ -49,7 +49,7 @@ class Checks[R]:
 
     def _check_columns(self, record: R, columns: dict[str, Any], stored: bytes) -> None:
         if self._watched.holders or None in map(columns.get, self._watched.defaults):
-            for gap in model_gaps(self._models, self._watched, record, columns, ()):
+            for gap in model_gaps(self._models, self._watched, record, columns):
                 self._refuse(gap, record, Row.decode(stored) or NOTHING)
         for path in self._paths:
             if type(value := columns.get(path)) is not str or value != getattr(record, path):  # text sorts as it is
@@ -73,7 +73,7 @@ class Checks[R]:
             pass_on(error)
             msg = f"the function of the rewrite must return other fields: {error}"
             raise ValueError(msg) from None
-        for gap in model_gaps(self._models, self._watched, record, given.fields, ()):
+        for gap in model_gaps(self._models, self._watched, record, given.fields):
             if gap.alias:
                 self._refuse(gap, record, given)
         return record
@@ -106,7 +106,8 @@ class Checks[R]:
                 is_right = row.sorts_as(path, value) or self._has_sort_keys(row, path, value)
             except TypeError as error:  # such as a URL, which sorts as its text
                 pass_on(error)
-                is_right = Row(self.shape.dump(record), {}).at(path) == row.at(path)
+                written = Row(self.shape.dump(record), {}).at(path)
+                is_right = written == row.at(path) or (written is None and row.at(path) is ABSENT)
             except ValueError as error:  # no index takes it
                 pass_on(error)
                 is_right = True
@@ -128,7 +129,7 @@ class Checks[R]:
         """A field that the class reads from an old name, and that would get the default of an index instead."""
         if self._parser is None or (record := self._read_if_possible(row)) is None:
             return None
-        paths = (".".join(gap.path) for gap in model_gaps(self._models, self._watched, record, row.fields, ()))
+        paths = (".".join(gap.path) for gap in model_gaps(self._models, self._watched, record, row.fields))
         return next((path for path in paths if row.at(path) is ABSENT and completed.at(path) is not ABSENT), None)
 
     def _read_if_possible(self, row: Row) -> R | None:

@@ -35,8 +35,8 @@ class Columns[R]:
         """The row that replaces a stored one."""
         if stored is None or old is None:
             return self._indexable(self._row, NOTHING)
-        shared = self._row.fields.keys() & old.fields.keys()
-        differing = sorted(name for name in shared if not is_same_json(self._row.fields[name], old.fields[name]))
+        own, shared = self._row.fields, sorted(filter(self._knows, old.fields))
+        differing = [name for name in shared if not is_same_json(own.get(name, ABSENT), old.fields[name])]
         unchanged = self._unchanged(differing, stored, old) if differing and is_intact(stored) else []
         return self._indexable(self._keeping(old, unchanged), old)
 
@@ -57,6 +57,10 @@ class Columns[R]:
             )
             raise ValueError(msg) from error
         return whole
+
+    def _knows(self, column: str) -> bool:
+        """Whether the class has a column. The row lacks one whose default is left out."""
+        return column in self._row.fields or column in self._shape.outline.models[type(self._record)].defaults
 
     def _unchanged(self, names: list[str], stored: bytes, old: Row) -> list[str]:
         """Those of the columns that the class reads as the record has them. The others must lose nothing."""
@@ -99,7 +103,7 @@ class Columns[R]:
 
     def _keeping(self, old: Row, names: list[str]) -> Row:
         """The row with these columns of another one, and with those that the class does not know."""
-        unknown = {name: value for name, value in old.fields.items() if name not in self._row.fields}
+        unknown = {name: value for name, value in old.fields.items() if not self._knows(name)}
         if not names and not unknown:
             return self._row
         fields = self._row.fields | {name: old.fields[name] for name in names}

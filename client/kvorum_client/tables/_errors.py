@@ -29,3 +29,7 @@ class UnreadableRecordError(KvorumError, ValueError):
 
 class InventionError(ValueError):
     """The class would make up a value that a record lacks. Programs get this as an `UnreadableRecordError`."""
+
+
+class UnfitError(TypeError, ValueError):
+    """A record would not be read back equal. The cause may be the type of a value, or the value itself."""

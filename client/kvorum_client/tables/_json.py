@@ -6,7 +6,7 @@ import base64
 import functools
 import json
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from pydantic import TypeAdapter
 
@@ -15,18 +15,25 @@ from kvorum_client.tables._order import sort_key
 from kvorum_client.tables._values import fields_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
-BYTES_BEGIN: Final = b'{"$bytes":'
+_BYTES_BEGIN: Final = b'{"$bytes":'
 _BYTES: Final = "$bytes"
 _ANY: Final[TypeAdapter[Any]] = TypeAdapter(Any, config={"ser_json_inf_nan": "constants"})
 
 to_text: Final = _ANY.dump_json
 
 
-def with_bytes(text: bytes) -> Any:
-    """Parse JSON that has `BYTES_BEGIN`."""
-    return json.loads(text, object_hook=_without_tag)
+def validated(validator: Any, text: bytes, extra: Literal["ignore", "forbid"] | None = None) -> Any:
+    """What a validator of pydantic makes of the JSON of a row."""
+    if _BYTES_BEGIN in text:
+        fields = json.loads(text, object_hook=_without_tag)
+        return validator.validate_python(fields, strict=False, by_alias=False, by_name=True, extra=extra)
+    return validator.validate_json(text, by_alias=False, by_name=True, extra=extra)
+
+
+def as_null(_: object) -> None:
+    """The JSON of an object that pydantic can't write. The comparison with the read then names its field."""
 
 
 def is_same_json(one: Any, other: Any) -> bool:
@@ -43,9 +50,9 @@ def is_object(value: Any) -> bool:
     return isinstance(value, dict) and value.keys() != {_BYTES}
 
 
-def shown(value: Any) -> Any:
+def shown(value: Any, fallback: Callable[[object], None] | None = None) -> Any:
     """A value as JSON has it."""
-    return json.loads(_ANY.dump_json(_with_tags(value), by_alias=False))
+    return json.loads(_ANY.dump_json(_with_tags(value), by_alias=False, fallback=fallback))
 
 
 def _with_tags(value: Any) -> Any:
@@ -84,8 +91,8 @@ def _differs(value: Any, written: Any) -> bool:
 def sort_keys(value: Any, written: Any, path: str) -> Iterator[tuple[str, str]]:
     """The items of `Row.sort` for a value, which JSON shows as ``written``."""
     cls: Any = type(value)
-    if isinstance(written, dict) and (unwritten := _unwritten(cls)):
-        for name, inner in (unwritten | written).items():
+    if isinstance(written, dict | None) and (unwritten := _unwritten(cls)):
+        for name, inner in (unwritten | (written or {})).items():
             if not _is_plain(held := getattr(value, name, inner), inner):
                 yield from sort_keys(held, inner, f"{path}.{name}" if path else name)
     elif isinstance(value, bytes) or _differs(value, written):

@@ -7,6 +7,7 @@ Values can't say which item of a list is which. So members are counted by their 
 from __future__ import annotations
 
 from collections import defaultdict, deque
+from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pydantic import RootModel
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
 
 type Path = tuple[str, ...]
 type Members = defaultdict[Path, list[Any]]
+type _Object = tuple[Model, Any, dict[str, Any], Path]
 
 _COLLECTIONS: Final = (list, tuple, set, frozenset, deque)
 
@@ -70,28 +72,30 @@ class Gap(NamedTuple):
         return not any(is_same_json(stored[path], written[self.path]) for path in old_names)
 
 
-def gaps(models: dict[Any, Model], value: Any, stored: Any, path: Path) -> Iterator[Gap]:
-    """The gaps in a value that was read from this JSON."""
+def objects(models: dict[Any, Model], value: Any, stored: Any, path: Path) -> Iterator[_Object]:
+    """The models in a value, each beside its object in the value's JSON. The caller may edit that object."""
     if isinstance(value, RootModel):
         value = value.root
     if type(stored) is list and isinstance(value, _COLLECTIONS):
         for item, inner in zip(value, stored, strict=False):
-            yield from gaps(models, item, inner, path)
+            yield from objects(models, item, inner, path)
     elif type(stored) is dict and isinstance(value, dict):
         for item, (name, inner) in zip(value.values(), stored.items(), strict=False):
-            yield from gaps(models, item, inner, (*path, name))
+            yield from objects(models, item, inner, (*path, name))
     elif type(stored) is dict and (model := models.get(type(value))):
-        yield from model_gaps(models, model, value, stored, path)
+        yield model, value, stored, path
+        for name in model.holders:
+            yield from objects(models, getattr(value, name, None), stored.get(name), (*path, name))
 
 
-def model_gaps(models: dict[Any, Model], model: Model, value: Any, stored: Any, path: Path) -> Iterator[Gap]:
-    """The same for the fields that ``model`` names."""
-    for name, default in model.defaults.items():
-        if name not in stored:
-            alias = next(filter(stored.__contains__, model.aliases[name]), None)
-            if alias or first_change(default, getattr(value, name, default)):
-                yield Gap((*path, name), alias)
-        elif stored[name] is None and getattr(value, name, None) is not None:
-            yield Gap((*path, name), None)
-    for name in model.holders:
-        yield from gaps(models, getattr(value, name, None), stored.get(name), (*path, name))
+def model_gaps(models: dict[Any, Model], root: Model, record: Any, fields: Any) -> Iterator[Gap]:
+    """The gaps in those fields of a record that ``root`` names. The record was read from this JSON."""
+    inside = (objects(models, getattr(record, name, None), fields.get(name), (name,)) for name in root.holders)
+    for model, value, stored, path in chain([(root, record, fields, ())], *inside):
+        for name, default in model.defaults.items():
+            if name not in stored:
+                alias = next(filter(stored.__contains__, model.aliases[name]), None)
+                if alias or first_change(default, getattr(value, name, default)):
+                    yield Gap((*path, name), alias)
+            elif stored[name] is None and getattr(value, name, None) is not None:
+                yield Gap((*path, name), None)

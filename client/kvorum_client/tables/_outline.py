@@ -6,12 +6,12 @@ from contextlib import suppress
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from pydantic_core import SchemaValidator, core_schema
+from pydantic_core import SchemaSerializer, SchemaValidator, core_schema
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._json import is_same_json, shown
+from kvorum_client.tables._json import is_same_json, shown, to_text, validated
 from kvorum_client.tables._rows import ABSENT
-from kvorum_client.tables._values import default_of, fields_of, is_constant
+from kvorum_client.tables._values import default_of, fields_of, first_change, is_constant
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -56,11 +56,16 @@ class Outline:
         self._must_be_checkable(cls.__name__)
         self._nodes = {node["cls"]: node for node in _models(self._all)}
         self._columns = {name: self._below(field) for name, field in self._fields(self._root).items()}
+        self._alone: dict[tuple[Any, str], tuple[SchemaValidator, SchemaSerializer]] = {}
         self.models = {each: self._model(each) for each in self._nodes}
         for node in _models(self._all):
             self.models[node["cls"]].holders.update(self._holders(node))
         self.heeds_extras = any(map(_heeds_extras, self._all))
         """Whether ignoring all extra members can change a reading: a model keeps them, or they decide a union."""
+        self.writes_aliases = any(
+            "serialization" in node and any(self.models[each].aliases.values()) for each, node in self._nodes.items()
+        )
+        """Whether a model with aliases has a serializer of its own, which may write them unasked."""
         self._is_changing = any(map(_is_changing, self._around_fields(self._root)))
         self.watched = self.models[cls].only(self.watched_columns)
 
@@ -91,12 +96,25 @@ class Outline:
         """As `Definition.nested`, for this class alone."""
         return _agreed(each for name, inside in self._columns.items() for each in self._defaults(inside, f"{name}."))
 
-    def validator(self, cls: Any, name: str) -> SchemaValidator | None:
-        """What converts the values of one field."""
-        if (field := self._fields(self._nodes.get(cls, {})).get(name)) is None:
-            return None
-        schema = core_schema.definitions_schema(field["schema"], [*self._definitions.values()])
-        return SchemaValidator(schema, self._nodes[cls].get("config"))
+    def alone(self, cls: Any, name: str) -> tuple[SchemaValidator, SchemaSerializer]:
+        """What reads and writes ``{name: value}`` as a field does. The field's code sees no other, so it may raise."""
+        if (cls, name) not in self._alone:
+            node = self._nodes.get(cls, {})
+            field, config = self._fields(node).get(name, {"schema": core_schema.any_schema()}), node.get("config")
+            one = core_schema.typed_dict_schema({name: core_schema.typed_dict_field(field["schema"])}, config=config)
+            schema = core_schema.definitions_schema(one, [*self._definitions.values()])
+            self._alone[cls, name] = SchemaValidator(schema, config), SchemaSerializer(schema, config)
+        return self._alone[cls, name]
+
+    def gives_back(self, cls: Any, name: str) -> bool:
+        """Whether a field reads the JSON of its default as an equal value. Pydantic never validates a default."""
+        default = self._default(cls, name)
+        try:
+            read = validated(self.alone(cls, name)[0], to_text({name: shown(default)}))[name]
+        except Exception as error:  # noqa: BLE001 - code that misses the other fields raises no ValueError
+            pass_on(error)
+            return default is not None and not isinstance(error, ValueError)
+        return not first_change(default, read, by_value=True)
 
     def _must_be_checkable(self, name: str) -> None:
         """Refuse the types with which the rules of tables can't be kept."""
@@ -119,15 +137,15 @@ class Outline:
         fields = fields_of(cls)
         stored = {name: field for name, field in fields.items() if not field.exclude and field.init is not False}
         aliases = {name: [each for each in _aliases(field) if each not in fields] for name, field in stored.items()}
-        return Model({name: self._default(cls, name, field) for name, field in stored.items()}, aliases, set())
+        return Model({name: self._default(cls, name) for name in stored}, aliases, set())
 
-    def _default(self, cls: Any, name: str, field: FieldInfo) -> Any:
+    def _default(self, cls: Any, name: str) -> Any:
         """A constant default as a read gives it."""
-        default = default_of(field)
-        is_validated = field.validate_default or _config(self._nodes[cls]).get("validate_default")
-        if default is not ABSENT and is_validated and (validator := self.validator(cls, name)):
+        default = default_of(field := fields_of(cls)[name])
+        is_validated = field.validate_default or _config(self._nodes.get(cls, {})).get("validate_default")
+        if default is not ABSENT and is_validated:
             try:
-                return validator.validate_python(default)
+                return self.alone(cls, name)[0].validate_python({name: default})[name]
             except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
                 pass_on(error)
         return default

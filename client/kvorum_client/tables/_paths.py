@@ -29,7 +29,7 @@ from kvorum_client.tables._rows import ABSENT, ITEMS, names_of
 from kvorum_client.tables._values import default_of, fields_of, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from pydantic.fields import FieldInfo
 
@@ -94,7 +94,7 @@ class Paths:
         """The classes that declare the last field of a path."""
         return [*step.fields] if (step := self._last(path)) else []
 
-    def defaults(self, path: str) -> Iterator[tuple[str, Any, dict[str, str]]]:
+    def defaults(self, path: str, is_storable: Callable[[Any, str], bool]) -> Iterator[tuple[str, Any, dict[str, str]]]:
         """
         The arguments of `Row.with_default` for a field and for those around it, if their defaults are constant.
 
@@ -103,10 +103,11 @@ class Paths:
         for step in self._along(path):
             if step.is_in_union:
                 return
-            (field,) = step.fields.values()
+            ((cls, field),) = step.fields.items()
+            default, name = default_of(field), names_of(step.path)[-1]
             if is_model(field.default_factory):
                 yield step.path, {}, {}
-            elif (default := default_of(field)) is not ABSENT and shown(default) not in (None, []):
+            elif default is not ABSENT and is_storable(cls, name) and shown(default) not in (None, []):
                 yield step.path, shown(default), dict(sort_keys(default, shown(default), step.path))
 
     def _last(self, path: str) -> _Step | None:

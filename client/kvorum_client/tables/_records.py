@@ -10,6 +10,7 @@ from pydantic import VERSION
 
 from kvorum_client.tables._checks import Checks
 from kvorum_client.tables._columns import Columns
+from kvorum_client.tables._errors import UnfitError
 from kvorum_client.tables._json import shown
 from kvorum_client.tables._lookups import Lookup
 from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, kind_of
@@ -49,7 +50,7 @@ class Records[R]:
         if len(lists := [path for path in fields if path.endswith(ITEMS)]) > 1:
             msg = f"an index may have one list, not {' and '.join(lists)}"
             raise ValueError(msg)
-        defaults = [default for path in fields for default in paths.defaults(path)]
+        defaults = [default for path in fields for default in paths.defaults(path, self.shape.outline.gives_back)]
         spec = Spec(fields, unique, defaults, items=paths.type_of(lists[0]) if lists else None)
         self.specs[spec.name] = spec
         return spec, lookups
@@ -69,8 +70,7 @@ class Records[R]:
 
     def spellings(self, key: object) -> list[bytes]:
         """A key as it is, and as its field would convert it. The first may be that of a record of an older class."""
-        packed, held = self.packed(key), self._keys.converted(key)
-        return [packed] if held == key else [packed, self.packed(held)]
+        return [self.packed(key), *(self.packed(held) for held in self._keys.conversions(key) if held != key)]
 
     def checks(self, stored: Iterable[Spec] = ()) -> Checks[R]:
         """What a read checks. Of the stored indexes, the filled ones count that the program defines."""
@@ -105,8 +105,8 @@ class Records[R]:
         for given in records:
             try:
                 record, row = self.shape.row(given)
-            except (TypeError, ValueError) as error:
-                error.add_note(f"in the record {getattr(given, self.key, None)!r}")
+            except UnfitError as error:
+                error.args = (f"the record {getattr(given, self.key, None)!r} cannot be stored: {error}",)
                 raise
             rows[self.packed(getattr(record, self.key))] = record, row
         return rows

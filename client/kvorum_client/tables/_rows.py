@@ -88,9 +88,9 @@ class Row(NamedTuple):
         return path not in self.sort and type(found := self.at(path)) is type(value) is not list and found == value
 
     def with_default(self, path: str, value: Any, sort: dict[str, str]) -> Row:
-        """The row with a value for a field, if the field is absent from an object that is there."""
+        """The row with a value for a field, if an object that is there lacks the field, and its sort key."""
         parent = path.rpartition(".")[0]
-        if self.at(path) is not ABSENT or (parent and not isinstance(self.at(parent), dict)):
+        if self.at(path) is not ABSENT or path in self.sort or (parent and not isinstance(self.at(parent), dict)):
             return self
         return Row(_with(self.fields, path, value), self.sort | sort)
 

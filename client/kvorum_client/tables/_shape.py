@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import json
 from typing import TYPE_CHECKING, Any, Final, Literal
 
@@ -9,14 +10,16 @@ from pydantic import TypeAdapter, ValidationError
 from pydantic_core import from_json
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._json import BYTES_BEGIN, shown, sort_keys, to_text, with_bytes
+from kvorum_client.tables._errors import UnfitError
+from kvorum_client.tables._json import as_null, shown, sort_keys, to_text, validated
+from kvorum_client.tables._members import objects
 from kvorum_client.tables._outline import Outline
 from kvorum_client.tables._paths import Paths
 from kvorum_client.tables._rows import Row, names_of
-from kvorum_client.tables._values import first_change, is_model
+from kvorum_client.tables._values import Change, first_change, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
 
 _FORBIDDEN: Final = ("extra_forbidden", "unexpected_keyword_argument")
@@ -34,27 +37,57 @@ class Shape[R]:
         self._cls: Any = cls
         adapter = TypeAdapter(cls)
         adapter.rebuild()
-        self._validator, self._serializer = adapter.validator, adapter.serializer
+        self._validate: Callable[..., R] = functools.partial(validated, adapter.validator)
+        self._serializer = adapter.serializer
         self.name, self.paths, self.outline = cls.__name__, Paths(cls), Outline(cls, adapter)
 
     def row(self, record: R) -> tuple[R, Row]:
-        """A copy of a record, and its row. Refuses a record that would not be read back as it is."""
+        """The record as a read would give it, and its row. Refuses a record that would not be read back equal."""
         if type(record) is not self._cls:
             msg = f"this table holds records of {self.name}, not of {type(record).__name__}"
             raise TypeError(msg)
-        fields = self.dump(record, warnings="error")
-        again = self._load(to_text(fields))
-        if change := first_change(record, again):
-            given, read = type(change.given).__name__, type(change.read).__name__
-            msg = f"the field {'.'.join(map(str, change.path))!r} of {self.name} would be read back " + (
-                "with another value. It must not be excluded, have init=False, be changed by a validator, or be a"
-                " secret that pydantic writes as asterisks"
-                if given == read
-                else f"as {read}, not as {given}. Give it a value of the type that it is read as, declare its exact"
-                " type, or tell the members of a union apart by a tag"
-            )
-            raise TypeError(msg)
+        again, fields, is_same = self._round_trip(record)
+        if not is_same:  # the JSON of the annotated types is what other writers index
+            again, fields, _ = self._round_trip(again)
         return again, Row(fields, dict(sort_keys(again, fields, "")))
+
+    def _round_trip(self, record: R) -> tuple[R, dict[str, Any], bool]:
+        """The record after a read, its JSON, and whether each type has stayed. Defaults go if they are in the way."""
+        reasons: list[str] = []
+        for left_out in ("no defaults", "the unfit ones", "the unset ones"):
+            try:
+                fields = self.dump(record)
+                if reasons:
+                    self._leave_out(record, fields, all_unset=left_out == "the unset ones")
+                again = self._load(to_text(fields))
+            except Exception as error:  # noqa: BLE001 - a validator may raise anything
+                pass_on(error)
+                reasons.append(self._misfit(error))
+                continue
+            is_same = not first_change(record, again)
+            if is_same or not (change := first_change(record, again, by_value=True)):
+                return again, fields, is_same
+            reasons.append(self._described(change))
+        is_sql = any(getattr(cls, "model_config", {}).get("table") for cls in self.outline.models)
+        raise UnfitError(reasons[1] + (". With SQLModel, use a class without table=True" if is_sql else ""))
+
+    def _leave_out(self, record: R, fields: dict[str, Any], *, all_unset: bool) -> None:
+        for model, value, members, _ in objects(self.outline.models, record, fields, ()):
+            for name in model.defaults.keys() & members.keys():
+                is_unwanted = all_unset and name not in getattr(value, "model_fields_set", ())
+                is_default = not first_change(model.defaults[name], getattr(value, name))
+                if is_default and (is_unwanted or not self.outline.gives_back(type(value), name)):
+                    del members[name]
+
+    def _described(self, change: Change) -> str:
+        given, read = type(change.given).__name__, type(change.read).__name__
+        return f"the field {'.'.join(map(str, change.path))!r} of {self.name} would be read back " + (
+            "with another value. It must not be excluded, have init=False, be changed by a validator, or be a"
+            " secret that pydantic writes as asterisks"
+            if given == read
+            else f"as {read}, not as {given}. Give it a value of the type that it is read as, declare its exact"
+            " type, or tell the members of a union apart by a tag"
+        )
 
     @staticmethod
     def decode(stored: bytes | None) -> Row | None:
@@ -81,13 +114,15 @@ class Shape[R]:
         """What pydantic makes of some fields. Its own errors would show their values, so none is chained."""
         try:
             return self._load(text, extra)
-        except ValidationError as error:
-            why = ", ".join(f"{self.spelt(each['loc'])}: {each['type']}" for each in error.errors()[:_ERRORS_SHOWN])
         except Exception as error:  # noqa: BLE001 - a validator may raise anything
             pass_on(error)
-            why = type(error).__name__
-        msg = f"it does not fit {self.name} ({why}). Change the class, or the record's fields"
+            msg = self._misfit(error)
         raise ValueError(msg)
+
+    def _misfit(self, error: Exception) -> str:
+        errors = error.errors()[:_ERRORS_SHOWN] if isinstance(error, ValidationError) else []
+        why = ", ".join(f"{self.spelt(each['loc'])}: {each['type']}" for each in errors) or type(error).__name__
+        return f"it does not fit {self.name} ({why}). Change the class, or the record's fields"
 
     def spelt(self, path: Iterable[object]) -> str:
         """A path for a message. It has only names of fields, because the keys of a dict are values."""
@@ -107,15 +142,6 @@ class Shape[R]:
         fields = {name: stored[name] for name in stored if name not in refused}
         return self._validate(to_text(fields | {name: known[name] for name in known if name in refused}), None)
 
-    def _validate(self, text: bytes, extra: Literal["ignore", "forbid"] | None) -> R:
-        validator = self._validator
-        record: R = (
-            validator.validate_python(with_bytes(text), strict=False, by_alias=False, by_name=True, extra=extra)
-            if BYTES_BEGIN in text
-            else validator.validate_json(text, by_alias=False, by_name=True, extra=extra)
-        )
-        return record
-
     def text(self, record: R) -> bytes:
         """The JSON of a record as pydantic writes it. Empty if it can't, as for bytes that are no UTF-8."""
         try:
@@ -124,11 +150,16 @@ class Shape[R]:
             pass_on(error)
             return b""
 
-    def dump(self, record: R, warnings: Literal["none", "error"] = "none") -> dict[str, Any]:
-        """The fields of a record as JSON has them. ``warnings`` are about values that don't fit their annotations."""
-        dump = self._serializer.to_python
+    def dump(self, record: R) -> dict[str, Any]:
+        """The fields of a record as JSON has them."""
+        dump = functools.partial(self._serializer.to_python, by_alias=False, round_trip=True, warnings=False)
         try:
-            fields: dict[str, Any] = dump(record, mode="json", by_alias=False, round_trip=True, warnings=warnings)
+            fields: dict[str, Any] = dump(record, mode="json", fallback=as_null)
         except UnicodeDecodeError:
-            fields = shown(dump(record, mode="python", by_alias=False, round_trip=True, warnings=warnings))
+            fields = shown(dump(record, mode="python"), as_null)
+        if self.outline.writes_aliases:
+            for model, _, members, _ in objects(self.outline.models, record, fields, ()):
+                for name, aliases in model.aliases.items():
+                    if name not in members and (alias := next(filter(members.__contains__, aliases), None)):
+                        members[name] = members.pop(alias)
         return fields

@@ -27,6 +27,7 @@ type _Pair = tuple[object, Any, Any]
 _PLAIN: Final = frozenset({str, int, float, bool, bytes, NoneType})
 _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
+_CONTAINERS: Final = (*_SEQUENCES, dict, _SETS)
 
 
 def is_model(cls: Any) -> bool:
@@ -37,7 +38,7 @@ def is_model(cls: Any) -> bool:
 @functools.lru_cache(maxsize=1024)
 def fields_of(cls: Any) -> dict[str, FieldInfo]:
     """The fields of a dataclass or a pydantic model by name, with forward references resolved. Others have none."""
-    if not is_model(cls):
+    if not is_model(cls) or cls is BaseModel:
         return {}
     if issubclass(cls, BaseModel):
         cls.model_rebuild()
@@ -97,23 +98,34 @@ class Change(NamedTuple):
     read: Any
 
 
-def first_change(given: Any, read: Any, *, heeds_order: bool = False) -> Change | None:
-    """The first difference in a type or a value. The order of a dict counts only with ``heeds_order``."""
+def first_change(given: Any, read: Any, *, heeds_order: bool = False, by_value: bool = False) -> Change | None:
+    """
+    The first difference in a type or a value. The order of a dict counts only with ``heeds_order``.
+
+    With ``by_value``, equal values may have different types, as a `Counter` and a `dict` do.
+    """
     if given is read:
         return None
-    if (pairs := _pairs(given, read, heeds_order=heeds_order)) is None:
-        return None if _is_same(given, read) else Change((), given, read)
+    is_comparable = type(given) is type(read) or (by_value and _stands_for(given, read))
+    if not is_comparable or (pairs := _pairs(given, read, heeds_order=heeds_order)) is None:
+        is_equal = by_value and is_comparable and (given == read) is True
+        return None if is_equal or _is_same(given, read) else Change((), given, read)
     for name, before, after in pairs:
         is_same = type(before) is type(after) in _PLAIN and before == after  # this saves most calls
-        if not is_same and (change := first_change(before, after, heeds_order=heeds_order)):
+        if not is_same and (change := first_change(before, after, heeds_order=heeds_order, by_value=by_value)):
             return change._replace(path=(name, *change.path))
     return None
 
 
+def _stands_for(given: Any, read: Any) -> bool:
+    """Whether values of two classes may count as one. Members of two enums may be equal, but mean different things."""
+    if any(isinstance(given, kind) and isinstance(read, kind) for kind in _CONTAINERS):
+        return True
+    return (given == read) is True and not (isinstance(given, Enum) and isinstance(read, Enum))
+
+
 def _pairs(given: Any, read: Any, *, heeds_order: bool) -> Iterable[_Pair] | None:
-    """What two values of one class hold, side by side. None for single values, and for those of two classes."""
-    if type(given) is not type(read):
-        return None
+    """What two values of one kind hold, side by side. None for single values."""
     cls: Any = type(given)
     if fields := fields_of(cls):
         return _field_pairs(given, read, fields)

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import functools
 import inspect
+import itertools
 from typing import TYPE_CHECKING, Any, Literal
 from uuid import UUID
 
@@ -21,11 +22,12 @@ from kvorum_client.database import (
 )
 from kvorum_client.database.values.given import keys_of
 from kvorum_client.errors import InvalidRequestError, TooLargeError
+from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tables import _walks, _writing
 from kvorum_client.tables._audit import Audit, Problem
 from kvorum_client.tables._errors import DuplicateError
 from kvorum_client.tables._feed import RecordCommits
-from kvorum_client.tables._order import FIELDS_MAX, sort_key
+from kvorum_client.tables._order import FIELDS_MAX
 from kvorum_client.tables._pages import Page, Span
 from kvorum_client.tables._rows import ITEMS, Row
 from kvorum_client.tables._stored import Place, Spec, pointed
@@ -116,7 +118,7 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def get_many(self, db: _ReadSource, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, list[R | None]]:
         """Return the record or None for each key, in the order of the keys and from one snapshot."""
-        return self._get(db, keys_of(keys), list)
+        return self._get(db, several(keys), list)
 
     @inspect.markcoroutinefunction
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
@@ -126,7 +128,7 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def delete_many(self, db: _Source, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, int]:
         """Delete these records in one transaction, and return how many of them existed."""
-        return _in_parts_else(db, self._delete(_writable(db), [*map(self._records.spellings, keys_of(keys))], int))
+        return _in_parts_else(db, self._delete(_writable(db), [*map(self._records.spellings, several(keys))], int))
 
     @inspect.markcoroutinefunction
     def page(
@@ -259,10 +261,10 @@ class AsyncIndex[R]:
             msg = "get needs a unique index, and a value for each of its fields; use page"
             raise TypeError(msg)
         place = self._table._place(db)
-        entry = self._span(place, values, None, None).stem
+        spans = self._spans(place, values, None, None)
 
         async def read(tr: Reads) -> R | None:
-            holder = await tr.get(entry)
+            holder = await tr.get(entry := (await _first_used(tr, spans)).stem)
             reading, found = await self._fetch(tr, place, [(entry, holder)] if holder else [])
             return next(iter(reading.page(found).items), None)
 
@@ -282,10 +284,10 @@ class AsyncIndex[R]:
     ) -> Coroutine[Any, Any, Page[R]]:
         """Return the records whose first fields have these values, in the order of the index. See `Index.page`."""
         place = self._table._place(db)
-        span = self._span(place, values, begin, end)
+        spans = self._spans(place, values, begin, end)
 
         async def read(tr: Reads) -> Page[R]:
-            pairs, cursor = await span.read(tr, limit, after, reverse=reverse)
+            pairs, cursor = await (await _first_used(tr, spans)).read(tr, limit, after, reverse=reverse)
             reading, found = await self._fetch(tr, place, pairs)
             return reading.page(found, cursor, skips=skip_unreadable)
 
@@ -294,7 +296,8 @@ class AsyncIndex[R]:
     async def count(self, db: _ReadSource, *values: object, begin: object = None, end: object = None) -> int:
         """Count the records that `page` selects. A node scans their entries."""
         place = self._table._place(db)
-        return await _count(db, place, self._span(place, values, begin, end), self._spec)
+        spans = self._spans(place, values, begin, end)
+        return await _count(db, place, await _read(db, lambda tr: _first_used(tr, spans)), self._spec)
 
     async def drop(self, db: AsyncDatabase) -> bool:
         """Delete this index from the database, and return whether it was there. The next ``prepare`` fills it anew."""
@@ -308,19 +311,26 @@ class AsyncIndex[R]:
         defined, *stored = await tr.get_many([place.definition, *map(place.records.__add__, keys)])
         return self._table._records.reading(place, defined, self._spec), zip(entries, keys, stored, strict=True)
 
-    def _span(self, place: Place, values: tuple[object, ...], begin: object, end: object) -> Span:
+    def _spans(self, place: Place, values: tuple[object, ...], begin: object, end: object) -> list[Span]:
         if self._spec.items and any(path.endswith(ITEMS) for path in self._spec.fields[len(values) :]):
             msg = f"an index on {', '.join(self._spec.fields)} needs a value of its list, or records would repeat"
             raise TypeError(msg)
         if len(values) + (begin is not None or end is not None) > len(self._lookups):
             msg = f"too many values for an index on {', '.join(self._spec.fields)}; bounds are for the next field"
             raise TypeError(msg)
-        keys = [
-            sort_key(lookup.converted(lookup.bound(value)))
-            for lookup, value in zip(self._lookups, values, strict=False)
-        ]
-        bounds = [None if each is None else sort_key(self._lookups[len(values)].bound(each)) for each in (begin, end)]
-        return Span(b"".join((place.prefix, self._spec.name, *keys)), *bounds)
+        spellings = [lookup.spellings(value) for lookup, value in zip(self._lookups, values, strict=False)]
+        following = self._lookups[len(values) :]
+        bounds = [None if each is None else following[0].sort_key(following[0].bound(each)) for each in (begin, end)]
+        stem = place.prefix + self._spec.name
+        return [Span(b"".join((stem, *keys)), *bounds) for keys in itertools.product(*spellings)]
+
+
+async def _first_used(tr: Reads, spans: list[Span]) -> Span:
+    """Of the spellings of some values, the first that a record has. The last one needs no request."""
+    for span in spans[:-1]:
+        if await tr.get_range(span.stem, span.stem + BEHIND_ALL, limit=1):
+            return span
+    return spans[-1]
 
 
 async def _look_up(
@@ -377,6 +387,11 @@ async def _count(db: _ReadSource, place: Place, span: Span, through: Spec | None
     version = await tr.get_read_version()
     fields: dict[str, object] = {"begin_key": begin, "end_key": end, "count_only": True, "read_version": version}
     return sum([page.count async for page in key_pages(tr.caller.call, fields, None, one_moment=True)])
+
+
+def several(keys: Iterable[RecordKey]) -> list[Any]:
+    """Several keys of records. Unlike a key of the database, none is a tuple."""
+    return [*keys] if isinstance(keys, tuple) else keys_of(keys)
 
 
 def _text(what: str, given: object) -> str:

@@ -14,8 +14,7 @@ from kvorum_client.database import (
     Transaction,
     transactional,
 )
-from kvorum_client.database.values.given import keys_of
-from kvorum_client.tables.aio import AsyncTable
+from kvorum_client.tables.aio import AsyncTable, several
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
@@ -134,12 +133,12 @@ class Table[R]:
 
     def get_many(self, db: Database | ReadTransaction, keys: Iterable[RecordKey]) -> list[R | None]:
         """Return the record or None for each key, in the order of the keys and from one snapshot."""
-        wanted: list[Any] = keys_of(keys)
+        wanted = several(keys)
         return _run(db, lambda twin: self._logic.get_many(twin, wanted))
 
     def delete_many(self, db: Database | Transaction, keys: Iterable[RecordKey]) -> int:
         """Delete these records in one transaction, and return how many of them existed."""
-        wanted: list[Any] = keys_of(keys)
+        wanted = several(keys)
         return _run(db, lambda twin: self._logic.delete_many(twin, wanted))
 
     def delete(self, db: Database | Transaction, key: RecordKey) -> bool:

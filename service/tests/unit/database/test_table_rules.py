@@ -39,6 +39,8 @@ def parts(value):
 
 def exactly(value, without=()):
     """What two values share if their types and values are the same at every level. It leaves some extras out."""
+    if isinstance(value, str):  # a subclass comes back as the equal text
+        return str, str(value)
     if (held := parts(value)) is not None:
         left_out = (getattr(value, "model_extra", None) or {}).keys() & without
         return type(value), frozenset((name, exactly(held[name], without)) for name in held.keys() - left_out)
