@@ -201,13 +201,11 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     while not all(member.voter for member in view.members) and time.monotonic() < deadline:
         await asyncio.sleep(PAUSE_S)
         view = await find_view(asked, timeout_s)
-    afar = {member.node_id for member in view.members if not asked.may_dial(member.kv_endpoint)}
-    tunnels = {each.node_id: each.endpoint for each in await asked.find_nodes() if each.node_id in afar} if afar else {}
     async with AsyncExitStack() as open_clients:
         clients = {
             member.node_id: await open_clients.enter_async_context(
                 # With one endpoint, the client sends everything through this node.
-                asked.target.client([tunnels.get(member.node_id, member.kv_endpoint)])
+                asked.target.client([asked.route(member.node_id, member.kv_endpoint)])
             )
             for member in view.members
             if member.voter

@@ -71,6 +71,8 @@ class Asked:
         if https is not None and len(read_endpoints(https)) != len(self.endpoints):
             usage_error("--http-endpoints must name one for each of --endpoints, in the same order")
         self._distance = HTTP_PORT_DISTANCE
+        self._entries: dict[int, str] = {}
+        """By node id, the given endpoint at which the node has answered."""
         for endpoint, http in self._given.items():
             self._distance = split_endpoint(endpoint)[1] - split_endpoint(http)[1]
 
@@ -91,7 +93,7 @@ class Asked:
         statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
         newest = newest_view(answers.values())
         members = {} if newest is None else {member.node_id: member.kv_endpoint for member in newest.members}
-        there = {status.node_id for status in statuses}
+        there = self._entries = {status.node_id: status.endpoint for status in statuses}
         others = [endpoint for node_id, endpoint in members.items() if node_id not in there and endpoint not in answers]
         if others:
             answers |= await ask(self.target, others, self.target.guard)
@@ -100,12 +102,16 @@ class Asked:
         for endpoint, answer in answers.items():
             node_id = answer.node_id if isinstance(answer, NodeStatus) else ids.get(endpoint)
             own = members.get(node_id, endpoint) if node_id is not None else endpoint
-            https = self.https(*filter(self.may_dial, (endpoint, own)))
+            https = self.https(*filter(self._may_dial, (endpoint, own)))
             nodes.append(Node(endpoint, node_id, https, answer, self.target.tls))
         return nodes
 
-    def may_dial(self, endpoint: str) -> bool:
-        """After `find_nodes`: False for a member on another machine, if the given endpoints are tunnels."""
+    def route(self, node_id: int, own: str) -> str:
+        """After `find_nodes`: a member's own endpoint, or its tunnel if the command may not dial that."""
+        return own if self._may_dial(own) else self._entries.get(node_id, own)
+
+    def _may_dial(self, endpoint: str) -> bool:
+        """False for a member on another machine, if the given endpoints are tunnels."""
         guard, host = self.target.guard, split_endpoint(endpoint)[0]
         return guard is None or guard.may_leave or endpoint in self.endpoints or is_loopback(host)
 

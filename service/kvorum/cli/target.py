@@ -20,7 +20,6 @@ from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.one_cluster import must_name_one_cluster, must_serve_one_cluster
 from kvorum.cli.output import OutputFormat, fail, print_json, read_endpoints, say_waiting, usage_error
 from kvorum_client import KvorumClient, Tls, Token
-from kvorum_client._sharing.relative_paths import holds_database
 from kvorum_idl.text import clean_path
 
 if TYPE_CHECKING:
@@ -73,6 +72,8 @@ class Target:
 
     @classmethod
     def _with_url(cls, address: Address, flags: dict[str, Any], options: dict[str, Any]) -> Target:
+        from kvorum_client._sharing.relative_paths import holds_database
+
         if not options["is_timeout_given"] and address.timeout_s != TIMEOUT_S:
             options.update(timeout=address.timeout_s, is_timeout_given=True)
         if address.token_file:
@@ -110,7 +111,7 @@ class Target:
     def must_exist(self) -> None:
         """End the command where a program would make a new database."""
         directory = self.address and self.address.directory
-        if directory and not holds_database(directory):
+        if directory and not (Path(directory) / "node_0").is_dir():
             fail(f"there is no database in {directory}")
 
     def admin(self, timeout_s: float, https: list[str] | None = None) -> AdminClient:

@@ -22,9 +22,9 @@ async def test_members_that_a_follower_hears_are_not_called_unreachable(make_clu
     near, far = await cluster.followers()
     forwarded, ask = f"localhost:{near.port}", nodes.ask
 
-    async def only_forwarded(target, endpoints):
+    async def only_forwarded(target, endpoints, guard):
         if endpoints == [forwarded]:
-            return await ask(target, endpoints)
+            return await ask(target, endpoints, guard)
         return dict.fromkeys(endpoints, UnavailableError("no"))
 
     def shown(output):

@@ -22,7 +22,7 @@ def run(monkeypatch, capsys):
     """Runs the command against answers by host, of which it is given the first; the exit code and the output."""
 
     def run(answers, output="text", pages=None):
-        async def ask(_target, endpoints):
+        async def ask(_target, endpoints, _guard):
             found = {f"{host}:9090": replace(each, endpoint=f"{host}:9090") for host, each in answers.items()}
             return {endpoint: found.get(endpoint, UnavailableError("no answer")) for endpoint in endpoints}
 
