@@ -46,6 +46,10 @@ def note(what):
 def add(name):
     Group.objects.create(name=name)
 
+@site_tasks().task
+async def aadd(name):
+    await Group.objects.acreate(name=name)
+
 if django.VERSION >= (6,):
     from django.tasks import task
 
@@ -74,6 +78,7 @@ class Second(First): ...
     "news/test_eager.py": """
 import contextlib
 import django
+import kvorum
 from django.contrib.auth.models import Group
 from django.db import transaction
 from django.test import TestCase, TransactionTestCase
@@ -102,7 +107,9 @@ class Checks:
 
     async def test_async(self):
         await tasks.add.aenqueue("a")
-        assert await Group.objects.acount() == 1
+        async with kvorum.connect_async() as own:
+            await own.run(lambda tr: tasks.aadd.using(tr=tr).aenqueue("b"))
+        assert await Group.objects.acount() == 2
 
     def test_native(self):
         if django.VERSION >= (6,):

@@ -37,3 +37,14 @@ def test_view_returns_the_job_with_its_result(tmp_path, framework):
         finally:
             worker.kill()
     assert shown == {"state": "done", "result": "Hello Ana"}
+
+
+def test_the_test_of_fastapi_passes_twice_in_one_run(tmp_path):
+    """The second test client has a new event loop, and finds an empty database."""
+    for name, text in (("shop", "import fastapi"), ("test_shop", "from fastapi"), ("test_again", "from fastapi")):
+        (example,) = code(PAGE.read_text(), "py", text)
+        (tmp_path / f"{name}.py").write_text(example)
+
+    said = subprocess.check_output([sys.executable, "-m", "pytest", "-o", "kvorum_tests=isolated"], cwd=tmp_path)
+
+    assert b"2 passed" in said

@@ -4,7 +4,6 @@ import re
 from pathlib import Path
 
 from django.test import override_settings
-from fastapi.testclient import TestClient
 from flask import Flask
 
 from kvorum_client.backends.django import KvorumCache
@@ -55,11 +54,3 @@ def test_the_limiter_reaches_its_storage(url, capsys):
     limiter = run(example, url, capsys)["limiter"]
     limiter.init_app(Flask("shop"))
     assert limiter.storage.check()
-
-
-def test_the_fastapi_application_counts_visits(url, capsys, monkeypatch):
-    """Its lifespan connects to KVORUM_URL."""
-    monkeypatch.setenv("KVORUM_URL", url)
-    (example,) = examples("asyncio.md")
-    with TestClient(run(example, url, capsys)["app"]) as browser:
-        assert [browser.post("/visits/home").json() for _ in range(2)] == [1, 2]

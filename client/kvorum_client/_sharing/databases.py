@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import logging
-from typing import Final
+from typing import TYPE_CHECKING, Final, cast
 
 from kvorum_client._sharing import relative_paths
 from kvorum_client.database import Database, connect, isolation
 from kvorum_client.database.opening.url import Resolved
+from kvorum_client.subspace import Subspace
 from kvorum_client.toolkit import values_of
+
+if TYPE_CHECKING:
+    from kvorum_client.database.opening.owned import OwnedClient
 
 _log: Final = logging.getLogger("kvorum")
 _databases: Final[dict[str | None, Database]] = {}
@@ -48,18 +52,32 @@ def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
     databases = stand_ins[-1] if stand_ins else _databases
     if (database := databases.get(url)) is None:
-        opened = connect(_in_memory_like(url) if stand_ins and not isolation.is_on else url_to_open(url))
+        opened = _stand_in(url) if stand_ins and not isolation.is_on else connect(url_to_open(url))
         if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
     return database
 
 
-def _in_memory_like(url: str | None) -> str:
-    """A stand-in takes the values that the URL's database takes. Tests need no valid URL."""
+def _stand_in(url: str | None) -> Database:
+    """A test's stand-ins are subspaces of one store. Each takes the values of its URL, which need not be valid."""
+    store = sibling_of(others[0]) if (others := [*stand_ins[-1].values()]) else connect("memory:")
+    store.db.space = Subspace((relative_paths.text_of(url),))
     try:
-        return f"memory:?values={values_of(url)}"
+        return store.with_codec(values_of(url))
     except ValueError:
-        return "memory:"
+        return store.with_codec("json")
+
+
+def sibling_of(database: Database) -> Database:
+    """For tests: the same keys and codec, over connections of their own."""
+    sibling = database.with_codec(database.db.codec)
+    sibling.db.client = cast("OwnedClient", database.db.client).sibling()
+    return sibling
+
+
+def only_url() -> str | None:
+    """The URL of the program's tasks and back ends. If they have several, None stands for KVORUM_URL."""
+    return next(iter(_pinned)) if len(_pinned) == 1 else None
 
 
 def open_urls() -> set[str | None]:

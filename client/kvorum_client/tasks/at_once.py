@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import functools
-from contextvars import ContextVar
+from contextvars import Context, ContextVar, copy_context
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import AsyncDatabase, Database, isolation
@@ -26,7 +26,8 @@ is_on = False
 _early: Final[set[Tasks]] = set()
 """Those that have got jobs before the tests began."""
 _apps: Final[ContextVar[list[Tasks] | None]] = ContextVar("those that get jobs in the outermost call", default=None)
-_worker: Final = EagerWorker()
+_imported = Context()
+"""The context variables as the import of the program has left them."""
 
 
 def isolate(eager: bool = False) -> None:  # noqa: FBT001, FBT002 - Django passes it by position
@@ -44,9 +45,9 @@ def _wrap() -> None:
 
 def begin() -> None:
     """Run jobs from now on. Earlier ones are dropped: they are older than the tests' SQL database."""
-    global is_on  # noqa: PLW0603 - a fact about the process
+    global is_on, _imported
     _wrap()  # Django's part may have been imported since
-    is_on = True
+    is_on, _imported = True, _imported if is_on else copy_context()
     while _early:
         if not isinstance((app := _early.pop()).connection.source, AsyncDatabase):
             for queue in app.connection.run(app.connection.db.client.run(app.store.queues)):
@@ -64,11 +65,12 @@ def _is_outermost(subject: object) -> bool:
 
 
 @contextlib.contextmanager
-def _outermost(subject: object) -> Iterator[tuple[list[Tasks], list[JobInfo]]]:
+def _outermost(subject: object) -> Iterator[tuple[EagerWorker, list[Tasks], list[JobInfo]]]:
     token, attempts = _apps.set(apps := list[Tasks]()), list["JobInfo"]()
+    (context := _imported.copy()).run(_apps.set, apps)
     try:
         _is_outermost(subject)
-        yield apps, attempts
+        yield context.run(EagerWorker), apps, attempts
     except RuntimeError:  # jobs that do not end must not fail the next test too
         _early.update(apps)
         begin()
@@ -85,10 +87,10 @@ def then_run(subject: object, call: Callable[[], Any]) -> Any:
     """Make a call, and then run the jobs that it has enqueued."""
     if not _is_outermost(subject) or current.get():
         return call()
-    with _outermost(subject) as (apps, attempts):
+    with _outermost(subject) as (worker, apps, attempts):
         result = call()
         while apps:
-            attempts.extend(_worker.run(apps[0]))
+            attempts.extend(worker.run(apps[0]))
             del apps[0]
     return result
 
@@ -99,10 +101,10 @@ def _blocking(method: Callable[..., Any]) -> Callable[..., Any]:
 
 def _async(method: Callable[..., Any]) -> Callable[..., Any]:
     async def outermost(self: object, /, *args: Any, **kwargs: Any) -> Any:
-        with _outermost(self) as (apps, attempts):
+        with _outermost(self) as (worker, apps, attempts):
             result = await method(self, *args, **kwargs)
             while apps:
-                attempts.extend(await _worker.arun(apps[0]))
+                attempts.extend(await worker.arun(apps[0]))
                 del apps[0]
         return result
 

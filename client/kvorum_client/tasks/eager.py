@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 import json
 import math
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client._jobs import job_clock
 from kvorum_client.database import AsyncDatabase
+from kvorum_client.database.opening import owned
 from kvorum_client.tasks._attempt.running import arun_job, run_job
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._stored import joins, schema, steps
@@ -38,11 +40,12 @@ class EagerWorker:
     """
     A worker for tests, which runs jobs one by one in the calling thread. The fixture ``kvorum_tasks`` is one.
 
-    It runs no schedules, and enforces only soft timeouts.
+    It runs no schedules, and enforces only soft timeouts. Each job begins with the context variables as they were when
+    the worker was made, and gets none from the caller of `run`.
     """
 
     def __init__(self) -> None:
-        self._claims = 0
+        self._claims, self._context = 0, copy_context()
 
     def run(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
         """
@@ -53,6 +56,11 @@ class EagerWorker:
             delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
             most: The number of attempts after which RuntimeError is raised, in case a task enqueues itself forever.
         """
+        for client in {*owned.clients} - {*owned.blocking_clients}:  # a test client's views have another loop
+            client.lend(Bridge(app.db).thread.loop)
+        return self._context.copy().run(self._process, app, most, delayed=delayed)
+
+    def _process(self, app: Tasks, most: int, *, delayed: bool) -> list[JobInfo]:
         hooks, loop = app.hooks, contextlib.AsyncExitStack()
         with hooks.process():
             Bridge(app.db).call(loop.enter_async_context(hooks.loop()))
@@ -66,9 +74,9 @@ class EagerWorker:
         while (claim := app.connection.run(self._claim(app, most - len(seen), delayed=delayed))) is not None:
             task, raised = app.find(claim.record["task"]), _Raised()
             if task is not None and task.is_async and hasattr(task, "to_sync"):  # a framework's own way
-                outcome = task.to_sync(arun_job)(app, claim, app.connection.db, raised.keep)
+                outcome = copy_context().run(task.to_sync(arun_job), app, claim, app.connection.db, raised.keep)
             else:
-                outcome = run_job(app, claim, raised.keep)
+                outcome = copy_context().run(run_job, app, claim, raised.keep)
             log_failure(claim.record, outcome, raised.problem, app)
             seen += app.connection.run(_end(app, claim, outcome))
         return seen
@@ -79,20 +87,25 @@ class EagerWorker:
 
         Async tasks run on the caller's event loop. Those that take ``tr`` run on the database's event loop.
         """
-        hooks = app.hooks
-        with hooks.process():
-            async with hooks.loop():
-                return await self._arun(app, most, delayed=delayed)
+
+        async def process() -> list[JobInfo]:
+            with app.hooks.process():
+                async with app.hooks.loop():
+                    return await self._arun(app, most, delayed=delayed)
+
+        return await asyncio.create_task(process(), context=self._context.copy())
 
     async def _arun(self, app: Tasks, most: int, *, delayed: bool) -> list[JobInfo]:
         seen: list[JobInfo] = []
         while (claim := await app.connection.arun(self._claim(app, most - len(seen), delayed=delayed))) is not None:
             task, raised = app.find(claim.record["task"]), _Raised()
             if task is not None and not task.is_async and not isinstance(app.connection.source, AsyncDatabase):
-                outcome = run_job(app, claim, raised.keep)
+                outcome = copy_context().run(run_job, app, claim, raised.keep)
             else:
                 running = arun_job(app, claim, app.connection.db, raised.keep)
-                outcome = await (app.connection.arun(running) if task and task.takes_tr else running)
+                outcome = await (
+                    app.connection.arun(running) if task and task.takes_tr else asyncio.create_task(running)
+                )
             if outcome.kind == "failed":
                 await asyncio.to_thread(log_failure, claim.record, outcome, raised.problem, app)
             seen += await app.connection.arun(_end(app, claim, outcome))
@@ -132,7 +145,7 @@ async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[R
         if (lanes := await store.lanes(tr, queue, PAGE)) is not None:
             waiting += [json.loads(value) for pairs in lanes.values() for _, value in pairs]
             later += await store.records(tr, await tr.get_range(*schema.DELAYED.range(store.space, queue), limit=PAGE))
-    later = [each for each in later if "held" not in each and not await store.unfinished(tr, each.get("behind"))]
+    later = [each for each in later if "held" not in each and not await store.ahead_of(tr, each)]
     return [each for each in waiting if app.find(each["task"])], [each for each in later if app.find(each["task"])]
 
 

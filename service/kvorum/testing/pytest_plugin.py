@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import re
 import sys
+from contextvars import Context, copy_context
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
+from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import pytest
@@ -45,6 +47,8 @@ class _Run:
     is_unset: bool = False
     notice: str = ""
     test_files: set[Path] = field(default_factory=set)
+    context: Context = field(default_factory=Context)
+    url: str | None = None
 
 
 _runs: Final[WeakKeyDictionary[pytest.Config, _Run]] = WeakKeyDictionary()
@@ -104,8 +108,9 @@ def _misplaced_mode(config: pytest.Config) -> str:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Begin the eager mode, once the program is imported."""
-    run = _runs[session.config]
+    """Note the program's context variables and its URL, and begin the eager mode, once the program is imported."""
+    run, databases = _runs[session.config], sys.modules.get("kvorum_client._sharing.databases")
+    run.context, run.url = copy_context(), databases.only_url() if databases else None
     if run.mode == "eager":
         sys.modules["kvorum_client.tasks.at_once"].begin()
     run.test_files = {getattr(item, "path", None) or Path(item.fspath) for item in session.items}  # fspath: pytest 6
@@ -158,11 +163,18 @@ class ClusterOfTest:
 
 
 @pytest.fixture
-def kvorum_db() -> Iterator[kvorum.Database]:
-    """An empty in-memory `kvorum.Database`."""
+def kvorum_db(request: pytest.FixtureRequest) -> Iterator[kvorum.Database]:
+    """An empty in-memory `kvorum.Database`. Beside ``kvorum_tasks`` or ``kvorum_backends``, it is the program's."""
+    from kvorum_client._sharing.databases import sibling_of  # noqa: PLC0415 - loads the client
+
     if lack := advice("kvorum_db", EXTRAS["memory"], "memory"):
         pytest.fail(lack, pytrace=False)
-    with kvorum.connect("memory:") as db:
+    run = _runs[request.config]
+    if "kvorum_backends" in request.fixturenames:
+        db = sibling_of(request.getfixturevalue("kvorum_backends")(run.url))
+    else:  # an eager run has jobs without a fixture, and only a transaction of their store can enqueue them
+        db = kvorum.connect(f"kvorum://{uuid4().hex}" if run.mode == "eager" else "memory:")
+    with db:
         yield db
 
 
@@ -176,7 +188,7 @@ def kvorum_backends() -> Iterator[Callable[[str | None], kvorum.Database]]:
 
 
 @pytest.fixture
-def kvorum_tasks(kvorum_backends: object) -> EagerWorker:  # noqa: ARG001 - for its effect
+def kvorum_tasks(kvorum_backends: object, request: pytest.FixtureRequest) -> EagerWorker:  # noqa: ARG001 - for its effect
     """
     An `EagerWorker`: ``kvorum_tasks.run(app)`` runs the app's jobs inside the test.
 
@@ -184,7 +196,7 @@ def kvorum_tasks(kvorum_backends: object) -> EagerWorker:  # noqa: ARG001 - for 
     """
     from kvorum_client.tasks.eager import EagerWorker  # noqa: PLC0415 - loads the client
 
-    return EagerWorker()
+    return _runs[request.config].context.run(EagerWorker)
 
 
 try:
@@ -194,9 +206,11 @@ except ImportError:
 
 
 @_async_fixture
-async def kvorum_async_db() -> AsyncIterator[kvorum.AsyncDatabase]:
-    """An empty in-memory `kvorum.AsyncDatabase`, for tests that pytest-asyncio or AnyIO runs."""
-    async with kvorum.connect_async("memory:") as db:
+async def kvorum_async_db(kvorum_db: kvorum.Database) -> AsyncIterator[kvorum.AsyncDatabase]:
+    """``kvorum_db`` as a `kvorum.AsyncDatabase`, for tests that pytest-asyncio or AnyIO runs."""
+    from kvorum_client._sharing.databases import sibling_of  # noqa: PLC0415 - loads the client
+
+    async with sibling_of(kvorum_db).db as db:
         yield db
 
 

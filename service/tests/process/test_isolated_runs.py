@@ -9,7 +9,7 @@ import pytest
 import kvorum
 
 PROGRAM = """
-import asyncio, os
+import asyncio, contextvars, os
 import kvorum
 
 URL = os.environ["KVORUM_URL"]
@@ -41,12 +41,28 @@ def flaky(failures):
 def for_ever():
     for_ever.using(delay=60).enqueue()
 
+tenant, request = contextvars.ContextVar("tenant"), contextvars.ContextVar("request")
+tenant.set("of the import")
+app.carry(request)
+
+@app.task
+def context():
+    return tenant.get(), request.get()
+
+shared, logins = kvorum.connect_async(), kvorum.RateLimiter(db, "logins", 1, per=10**8)
+
+@app.task
+async def count():
+    return await shared.increment("count")
+
 app.schedule("nightly", note, every=86400, args=["nightly"])
 note.enqueue("at import")
 """
 ISOLATED = """
 import kvorum, multiprocessing, pytest
-from kvorum_client.toolkit import check_url
+from concurrent.futures import ThreadPoolExecutor
+from kvorum_client.recipes import subscription
+from kvorum_client.toolkit import Bridge, check_url
 from kvorum_client.backends.connection import shared_database, unisolated
 from program import *
 
@@ -61,6 +77,44 @@ def test_a_fixture_empties_it_and_the_mirror_goes_on(kvorum_tasks, turn):
     db.set(("flag", turn), True)
     flags.refresh()
     assert [*flags] == [("flag", turn)]
+
+locks = [db.lock("never released") for _ in range(2)]
+
+@pytest.mark.parametrize("turn", range(2))
+def test_nothing_is_left_of_the_test_before(kvorum_backends, turn):
+    assert logins.hit("ana")
+    assert locks[turn].acquire(blocking=False)
+    assert kvorum_backends("memory:").increment("count") == 1
+    assert db.get("old", max_age=60) is None
+    db.set("old", 1)
+    assert db.get("old", max_age=60) == 1
+    client = db.db.client
+    assert Bridge(db).run(client.increment(b"k", family=subscription.FAMILY)) == 1
+
+@pytest.mark.parametrize("turn", range(2))
+def test_fixtures_share_the_keys_of_the_program(kvorum_db, kvorum_tasks, turn):
+    assert kvorum_db.run(lambda tr: note.enqueue("joined")).id == kvorum_tasks.run(app)[0].id
+    assert (kvorum_db.increment("count"), db.increment("count")) == (1, 2)
+    kvorum_db.close()
+
+def test_a_job_sees_the_import_and_what_is_carried(kvorum_tasks):
+    tenant.set("of the test"), request.set(7)
+    context.enqueue()
+    assert [job.result for job in kvorum_tasks.run(app)] == [["of the import", 7]]
+
+@pytest.mark.parametrize("turn", range(2))
+def test_jobs_share_an_async_database_with_a_busy_loop(kvorum_tasks, turn):
+    jobs, calls = [count.enqueue() for _ in range(5)], 0
+    async def serve():
+        nonlocal calls
+        await shared.ping()
+        running = threads.submit(kvorum_tasks.run, app)
+        while not running.done():
+            calls += bool(await shared.increment("count"))
+        return await shared.get("count")
+    with ThreadPoolExecutor() as threads:
+        assert asyncio.run(serve()) == calls + 5
+    assert {job.info().state for job in jobs} == {"done"}
 
 def test_a_cluster_needs_no_certificate_and_memory_stays_apart(kvorum_db):
     with kvorum.connect("kvorums://127.0.0.1:1/app?ca_file=/absent&values=bytes") as secure:
@@ -120,6 +174,16 @@ def test_async_callers_and_tasks():
     anote.enqueue("blocking")
     assert ran == ["plain", "in tr", "blocking"]
 
+def test_a_job_sees_the_import_and_what_is_carried():
+    tenant.set("of the test"), request.set(7)
+    jobs = context.enqueue(), asyncio.run(context.aenqueue())
+    assert [job.result(0) for job in jobs] == [["of the import", 7]] * 2
+
+def test_a_transaction_of_the_fixture_enqueues(kvorum_db):
+    assert kvorum_db.count() == 0
+    kvorum_db.run(lambda tr: note.enqueue("joined"))
+    assert ran == ["joined"]
+
 def test_delays_and_retries_do_not_wait_for_a_frozen_clock():
     with freezegun.freeze_time("2026-02-28"):
         flaky.using(delay=3600).enqueue(2)
@@ -159,12 +223,12 @@ def run(folder, mode, tests, *options):
 
 def test_an_isolated_run_leaves_the_real_database_alone(tmp_path):
     """From the import of ``conftest.py`` on."""
-    assert "\n8 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
+    assert "\n15 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
 
 
 def test_an_eager_run_runs_each_job_at_its_enqueue(tmp_path):
     """It is isolated too."""
-    assert "\n7 passed" in (output := run(tmp_path, "eager", EAGER)), output
+    assert "\n9 passed" in (output := run(tmp_path, "eager", EAGER)), output
 
 
 @pytest.mark.extended

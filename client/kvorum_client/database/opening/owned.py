@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import os
 import weakref
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._api.client import KvorumClient
+from kvorum_client._calls.calls import Caller
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -60,6 +62,26 @@ class OwnedClient(KvorumClient):
         """A client of the same database for a second event loop. It ends with this one."""
         endpoints, options = self._arguments
         return OwnedClient(endpoints, **options | {"observer": None, "on_wait": None})
+
+    def sibling(self) -> Self:
+        """For tests: a client of the same database with connections of its own. Its `close` ends only those."""
+        other = object.__new__(type(self))
+        vars(other).update(vars(self))
+        other._open()
+        vars(other)["close"] = other.caller.close
+        return other
+
+    def lend(self, loop: asyncio.AbstractEventLoop) -> None:
+        """For tests: have a sibling take all calls from this loop. Other clients pay nothing for that."""
+        base, caller = type(self), vars(self)["caller"]  # no `Caller` for a ``memory:`` database in a forked child
+
+        def find(client: Self, name: str) -> object:
+            is_lent = asyncio._get_running_loop() is loop  # noqa: SLF001 - documented
+            return base.__getattribute__(sibling if is_lent else client, name)
+
+        if isinstance(caller, Caller) and caller.loop is not loop and "is_lent" not in vars(base):
+            sibling = self.sibling()
+            self.__class__ = type(base.__name__, (base,), {"__getattribute__": find, "is_lent": True})
 
     async def close(self) -> None:
         """See `KvorumClient.close`."""

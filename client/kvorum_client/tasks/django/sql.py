@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import functools
 import inspect
 from typing import TYPE_CHECKING, Any
 
-from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from asgiref.sync import AsyncToSync, ThreadSensitiveContext, sync_to_async
 from django.db import connections, transaction
 
 from kvorum_client.tasks import at_once
@@ -55,7 +57,8 @@ def renewing(function: Callable[..., Any]) -> Callable[..., Any]:
             _close_old()
 
     async def in_own_thread(*args: Any, **kwargs: Any) -> Any:
-        async with ThreadSensitiveContext():
+        is_in_test = asyncio.get_running_loop() in AsyncToSync.loop_thread_executors  # whose thread has its transaction
+        async with contextlib.nullcontext() if is_in_test else ThreadSensitiveContext():
             try:
                 return await function(*args, **kwargs)
             finally:

@@ -24,10 +24,13 @@ class TasksMixin(_Base):
     List it before ``TestCase`` among the base classes.
     """
 
+    __worker = EagerWorker()
+
     @classmethod
     def setUpClass(cls) -> None:
         """Set up the class with in-memory databases, so that jobs of ``setUpTestData`` reach no site and no test."""
         cls.enterClassContext(in_memory())
+        cls.__worker = EagerWorker()
         super().setUpClass()
 
     def run(self, result: Any = None) -> Any:
@@ -41,9 +44,9 @@ class TasksMixin(_Base):
 
         This includes jobs that wait for an SQL commit, which a ``TestCase`` never makes.
         """
-        worker, app, seen = EagerWorker(), site_tasks(alias), list["JobInfo"]()
+        app, seen = site_tasks(alias), list["JobInfo"]()
         while True:
             _commit_in_test(unfinished=True)
-            if not (more := worker.run(app, delayed=delayed, most=most - len(seen))):
+            if not (more := self.__worker.run(app, delayed=delayed, most=most - len(seen))):
                 return seen
             seen += more

@@ -15,6 +15,7 @@ import kvorum
 from kvorum_client.database.transactions.running import given_or_running
 from kvorum_client.tasks._attempt import stopwatch
 from kvorum_client.tasks._attempt.soft_timeout import SIGNAL, SoftTimeout
+from kvorum_client.tasks.eager import EagerWorker
 from tests.support.garbage import manual_collections
 from tests.support.interrupting import is_new, traced
 
@@ -119,7 +120,7 @@ def test_call_is_committed_whole_or_not_at_all(seed):
 
 
 @pytest.mark.extended
-def test_read_of_a_task_ends_and_the_task_commits(kvorum_tasks):
+def test_read_of_a_task_ends_and_the_task_commits():
     """A read that the worker has seen begin and not end would stop the clock of the hard timeout."""
     marks = []
     with kvorum.connect("memory:") as db, manual_collections():
@@ -135,7 +136,7 @@ def test_read_of_a_task_ends_and_the_task_commits(kvorum_tasks):
         try:
             while not marks or trial.place:
                 work.enqueue()
-                assert [job.error for job in kvorum_tasks.run(app)] == [None], trial.place
+                assert [job.error for job in EagerWorker().run(app)] == [None], trial.place
                 assert marks.count("wait") == marks.count("resume"), trial.place
         finally:
             stopwatch.report.reset(token)

@@ -15,6 +15,7 @@ from structlog.contextvars import bound_contextvars, get_contextvars
 
 import kvorum
 from kvorum_client.tasks._attempt import progress, stopwatch
+from kvorum_client.tasks.eager import EagerWorker
 
 request_id = ContextVar("request_id", default=None)
 
@@ -222,7 +223,7 @@ def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
     assert app.db.get("saved") is True
 
 
-def test_a_soft_timeout_leaves_no_read_open(app, kvorum_tasks):
+def test_a_soft_timeout_leaves_no_read_open(app):
     """The signal comes just while a read of tr is being counted."""
     marks = []
 
@@ -239,7 +240,7 @@ def test_a_soft_timeout_leaves_no_read_open(app, kvorum_tasks):
     read.enqueue()
     token = stopwatch.report.set(slow_report)
     try:
-        assert [job.error for job in kvorum_tasks.run(app)] == [None]
+        assert [job.error for job in EagerWorker().run(app)] == [None]
     finally:
         stopwatch.report.reset(token)
     assert marks.count("wait") == marks.count("resume") > 0
