@@ -300,15 +300,23 @@ class Reads:
 
         async def scan(span: tuple[bytes, bytes], limit: int | None, *, reverse: bool, anew: bool) -> Scanned[KeyValue]:
             nonlocal version
-            request = self._range_request(*span, limit, reverse=reverse, family=None, consistency=None)
-            request["limit"] = min(limit or PAGE_PAIRS, PAGE_PAIRS)
+            request: dict[str, object] = {
+                "begin_key": span[0],
+                "end_key": span[1],
+                "end_or_equal": False,
+                "reverse": reverse or None,
+                "column_family": None,
+                "consistency": self._consistency,
+                "limit": min(limit or PAGE_PAIRS, PAGE_PAIRS),
+            }
             if version is not None and (one_moment or age_s is not None or not anew):
                 request["read_version"] = version
             if age_s is None and "read_version" not in request:
                 reply = await self.caller.call("getRange", request, prefer_leader=_wants_leader(self._consistency))
+                version = reply.read_version
             else:
                 reply = await self._aged_page(request, age_s or 0, None)
-            version = request["read_version"] if "read_version" in request else reply.read_version
+                version = request["read_version"]
             return reply.key_values, _edge(reply, reverse=reverse)
 
         return scan

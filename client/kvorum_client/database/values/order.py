@@ -8,6 +8,7 @@ NaN sorts beyond the infinity of its sign, and a `SingleFloat` after all other n
 from __future__ import annotations
 
 import math
+import re
 import sys
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,29 +16,29 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tuples import SingleFloat, _decode, pack
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterable, Sequence
 
 type Span = tuple[bytes, bytes]
 
 _INTEGERS, _SINGLES, _FLOATS, _BEHIND_NUMBERS = b"\x0b", b"\x20", b"\x21", b"\x22"
 """Where the elements of each type begin."""
-_MARKS: Final = b"\x00\x05\xff"
-"""The bytes of None, and those around a nested tuple."""
+_OTHERS: Final = re.compile(rb"(?s:[\1\2](?:[^\0]++|\0\xff)*+\0|[\0\5\xff\x26\x27]|\x30.{16}|\x33.{12})*+")
+"""Packed elements that are no numbers, and the bytes around nested tuples."""
 _DEPTH_MAX: Final = 64
 """How many numbers of a bound `edges` follows."""
 
 
-def numbers(key: bytes, at: int) -> Iterator[tuple[int, Any, int]]:
+def numbers(key: bytes, at: int) -> list[tuple[int, Any, int]]:
     """The numbers of a packed key from a byte on, each between its offset and its end."""
-    while at < len(key):
+    found = []
+    while (begin := _OTHERS.match(key, at).end()) < len(key):  # type: ignore[union-attr] # it matches nothing too
         try:
-            element, end = (None, at + 1) if key[at] in _MARKS else _decode(key, at, 0)
+            number, at = _decode(key, begin, 0)
         except ValueError as problem:  # decoding that key raises it
             pass_on(problem)
-            return
-        if type(element) in (int, float, SingleFloat):
-            yield at, element, end
-        at = end
+            break
+        found.append((begin, number, at))
+    return found
 
 
 def rank(key: bytes, at: int) -> list[Any]:
@@ -54,8 +55,10 @@ def rank(key: bytes, at: int) -> list[Any]:
     return [*parts, key[at:]]
 
 
-def has_floats(keys: Iterable[bytes], at: int) -> bool:
+def has_floats(keys: Sequence[bytes], at: int) -> bool:
     """Whether the stored order of the keys may differ from that of their ranks."""
+    if _FLOATS not in b"".join(keys):
+        return False
     suspects = [key for key in keys if key.find(0x21, at, -8) >= 0]
     return any(type(number) is float for key in suspects for _, number, _ in numbers(key, at))
 
@@ -67,9 +70,9 @@ def edges(bound: bytes, at: int, guides: Sequence[bytes] | None, beyond: bytes, 
     Each number doubles the edges, because the bound can be spelt with either type. So with ``guides``, a spelling
     that none of those keys begins with gets one rough edge: its beginning, followed by ``beyond``.
     """
-    if (found := next(numbers(bound, at), None)) is None:
+    if not (found := numbers(bound, at)):
         return [bound]
-    begin, number, end = found
+    begin, number, end = found[0]
     stem, rest = bound[:begin], bound[end:]
     if depth == _DEPTH_MAX or (guides and not any(key.startswith(stem) for key in guides)):
         return [stem + beyond]

@@ -6,6 +6,7 @@ import math
 import sys
 from bisect import bisect_left
 from itertools import batched
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.arguments import as_range
@@ -34,20 +35,19 @@ class Selection:
     def __init__(
         self, space: Subspace, start: Key = (), begin: Key = None, end: Key = None, prefix: Key = None
     ) -> None:
-        self._whole, self._stem = space.range(start, prefix=prefix), space.pack(start)
-        self._bounds = [
-            (space._bound(name, key, start), name == "end")  # noqa: SLF001 - of this package
-            for name, key in (("begin", begin), ("end", end))
-            if key is not None
-        ]
-        self._numbers = [[each for _, each, _ in numbers(bound, len(self._stem))] for bound, _ in self._bounds]
-        if any(type(each) is float and math.isnan(each) for found in self._numbers for each in found):
-            msg = "a bound is nan, which is neither below nor above any key"
-            raise ValueError(msg)
+        self._stem = stem = space.pack(start)
+        self._whole = (stem + b"\0", stem + BEHIND_ALL) if prefix is None else space.range(start, prefix=prefix)
+        self._bounds: list[_Bound] = []
+        for name, key in ("begin", begin), ("end", end):
+            if key is not None:
+                self._bounds.append((bound := space._bound(name, key, start), name == "end"))  # noqa: SLF001 - of this package
+                if any(type(each) is float and math.isnan(each) for _, each, _ in numbers(bound, len(stem))):
+                    msg = "a bound is nan, which is neither below nor above any key"
+                    raise ValueError(msg)
 
     def spans(self) -> list[Span]:
         """The spans of the selected keys, in the stored order."""
-        if any(len(found) > NUMBERS_MAX for found in self._numbers):
+        if any(len(numbers(bound, len(self._stem))) > NUMBERS_MAX for bound, _ in self._bounds):
             msg = f"a bound may have {NUMBERS_MAX} numbers after start: give more of its elements as start"
             raise ValueError(msg)
         return _within([self._whole], self._bounds, len(self._stem), None)
@@ -98,7 +98,8 @@ class _Walk:
     """
 
     def __init__(self, whole: Span, bounds: list[_Bound], skip: int, *, reverse: bool) -> None:
-        self._bounds, self._skip, self._reverse = bounds, skip, reverse
+        self._skip, self._reverse = skip, reverse
+        self._rough = [bound for bound in bounds if len(numbers(bound[0], skip)) > 1]
         self._seen: list[bytes] = []
         """The last key of each reply that was cut short. Spans are exact around these keys, and rough elsewhere."""
         self._unread = _within([whole], bounds, skip, self._seen) or [(whole[0], whole[0])]
@@ -114,12 +115,23 @@ class _Walk:
             size = min(left or sys.maxsize, self._reply_size)
             if wanted := self._wanted(size):
                 span = wanted[-1 if self._reverse else 0]
-                self._note(span, *await scan(span, left, reverse=self._reverse, anew=anew))
+                found, edge = await scan(span, left, reverse=self._reverse, anew=anew)
+                if self._is_whole_result(found, edge, left):
+                    yield found
+                    return
+                self._note(span, found, edge)
                 anew = False
             else:
                 page = self._take(size)
                 left, anew = left and max(left - len(page), 0), True
                 yield page
+
+    def _is_whole_result(self, found: list[Any], edge: bytes | None, left: int | None) -> bool:
+        """Whether the only reply can be given out as it is. Most reads end here."""
+        if self._held or self._rough or len(self._unread) > 1:
+            return False
+        is_final = edge is None or (len(found) == left and not numbers(_key(found[-1]), self._skip))
+        return is_final and not has_floats(_keys(found), self._skip)
 
     def _rank(self, found: Any) -> list[Any]:
         return rank(_key(found), self._skip)
@@ -140,12 +152,10 @@ class _Walk:
         if edge is not None:
             self._reply_size = len(found)
             self._seen.append(_key(found[-1]))
-        keys = [*map(_key, self._held)]
-        held = self._held = sorted([*self._held, *found], key=_key) if keys else found[:: -1 if self._reverse else 1]
-        keys += found if isinstance(found[0], bytes) else [each.key for each in found]
-        if has_floats(keys, self._skip):
+        held = self._held = sorted(self._held + found) if self._held else found[::-1] if self._reverse else found
+        if has_floats(_keys(held), self._skip):
             held.sort(key=self._rank)
-        for bound in self._bounds:
+        for bound in self._rough:
             self._drop_beyond(bound)
 
     def _drop_beyond(self, bound: _Bound) -> None:
@@ -170,13 +180,14 @@ def _key(found: Any) -> bytes:
     return key
 
 
+def _keys(found: list[Any]) -> list[bytes]:
+    return found if not found or isinstance(found[0], bytes) else [*map(itemgetter(0), found)]
+
+
 def _within(spans: list[Span], bounds: list[_Bound], skip: int, seen: list[bytes] | None) -> list[Span]:
     """Narrow spans to the bounds. With ``seen``, they may stay too wide for spellings that none of those keys has."""
     for bound, is_end in bounds:
-        guides = None if seen is None else (bound, *seen)
-        if is_end:
-            inside = [b"", *edges(bound, skip, guides, BEHIND_ALL)]
-        else:
-            inside = [*edges(bound, skip, guides, b""), bound[:skip] + BEHIND_ALL]
+        found = edges(bound, skip, None if seen is None else (bound, *seen), BEHIND_ALL if is_end else b"")
+        inside = [b"", *found] if is_end else [*found, bound[:skip] + BEHIND_ALL]
         spans = common(spans, batched(inside, 2, strict=True))
     return spans

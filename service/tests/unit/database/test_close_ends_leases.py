@@ -82,6 +82,7 @@ async def test_tasks_that_ask_again_and_again_leave_nothing(site, after_ms, is_c
 
 @simulated
 async def test_block_that_does_not_end_in_time_keeps_its_lock(site):
+    """Its clean-up may still do what the lock protects."""
     db, _ = await connect(site, "A")
     task = await holding(db.lock("job", ttl=60), lambda: asyncio.sleep(CLOSE_S + 5))
     await db.close()
@@ -91,6 +92,7 @@ async def test_block_that_does_not_end_in_time_keeps_its_lock(site):
 
 @simulated
 async def test_block_can_close_its_own_database(site):
+    """That block is not cancelled, and its end raises."""
     db, _ = await connect(site, "A")
     lock = await db.lock("job", ttl=60).__aenter__()
     await db.close()
@@ -101,6 +103,7 @@ async def test_block_can_close_its_own_database(site):
 
 @simulated
 async def test_close_does_not_wait_out_an_outage(site):
+    """The holder learns of its loss all the same."""
     db, _ = await connect(site, "A")
     await (lock := db.lock("job", ttl=60)).acquire()
     site.cut("A")
@@ -131,6 +134,7 @@ def test_blocking_holders_learn_that_they_have_lost(tmp_path):
 @pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_forked_child_leaves_the_lock_of_its_parent(tmp_path):
+    """The child's own lock is released."""
     with kvorum.connect(f"file:{tmp_path}") as db, db.lock("job", ttl=60) as lock:
         if (child := os.fork()) == 0:
             status = 1

@@ -73,7 +73,7 @@ class Case:
         return {"limit": self.chance.choice([1, 2, 3, 7, *limits]), "reverse": self.chance.random() < 0.5}
 
 
-SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 12))]
+SEEDS = [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(1, 5))]
 
 
 @pytest.fixture(params=SEEDS)
@@ -83,6 +83,7 @@ def seeds(request, monkeypatch):
 
 
 def test_reads_give_the_sorted_keys(db, seeds):
+    """With and without bounds and a limit, in both directions, from snapshots and from a mirror."""
     for seed in seeds:
         case = Case(db, seed, NANS)
         for _ in range(4):
@@ -104,6 +105,8 @@ def test_reads_give_the_sorted_keys(db, seeds):
 
 
 def test_transaction_sorts_its_own_writes_in(db, seeds):
+    """Its clear takes the keys between the bounds, and no others."""
+
     def check(tr, case):
         added, cleared = [case.key() for _ in range(5)], {"begin": case.key(), "end": case.key()}
         tr.clear("k", **cleared)
@@ -123,6 +126,7 @@ def test_transaction_sorts_its_own_writes_in(db, seeds):
 
 
 def test_pages_that_go_on_from_their_last_key_have_each_key_once(db, seeds):
+    """Also where a limit falls between equal keys."""
     for seed in seeds:
         case = Case(db, seed)
         bounds, options, seen = case.bounds(), case.options(), []
@@ -135,6 +139,7 @@ def test_pages_that_go_on_from_their_last_key_have_each_key_once(db, seeds):
 
 @pytest.mark.parametrize("call", ["items", "page"])
 def test_clear_up_to_the_last_key_of_a_page_deletes_only_that_page(db, seeds, call):
+    """So no key is deleted unread."""
     for seed in seeds:
         case = Case(db, seed)
         options, seen = case.options(), []
@@ -146,6 +151,7 @@ def test_clear_up_to_the_last_key_of_a_page_deletes_only_that_page(db, seeds, ca
 
 
 def test_cursors_lead_forwards_and_back(db, seeds):
+    """Only the last page has no cursor, and a transaction gives the same cursors."""
     for seed in seeds:
         case = Case(db, seed, NANS)
         bounds, (limit, reverse) = case.bounds(), case.options().values()

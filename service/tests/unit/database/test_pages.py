@@ -20,6 +20,7 @@ def numbers(page):
 
 
 def test_damaged_and_foreign_cursors_are_refused(db):
+    """Of another group; cut, lengthened, or no cursor at all."""
     good = db.page("k", limit=1).cursor
     for cursor in (db.page("j", limit=1).cursor, good[:-1], good + "A", "", "é", "A" * 20_000, 7):
         with pytest.raises(kvorum.CursorError):
@@ -36,6 +37,7 @@ def test_no_cursor_leads_out_of_the_bounds(db, reverse):
 
 
 def test_cursor_outlasts_its_key(db):
+    """The gap stays where the key was, for both directions."""
     cursor = db.page("k", limit=3).cursor
     db.delete(("k", 2))
     assert numbers(db.page("k", after=cursor)) == [2.5, 3, 3.5]
@@ -44,5 +46,6 @@ def test_cursor_outlasts_its_key(db):
 
 @pytest.mark.parametrize("limit", [0, -1, 10_001, None, True])
 def test_limit_must_be_that_of_a_page(db, limit):
+    """The limits are those of tables."""
     with pytest.raises(kvorum.InvalidRequestError, match="1 to 10,000"):
         db.page("k", limit=limit)

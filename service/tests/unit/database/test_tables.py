@@ -125,6 +125,7 @@ def test_cursors_lead_through_the_bounds(db, reverse):
 
 
 def test_cursors_of_release_0_14_stay_valid():
+    """That release has made both, one in each direction."""
     with kvorum.connect("memory:") as db:
         orders, *_ = shop(db, 6)
         assert ids(orders.page(db, after="ND33_phRs2MbFQE")) == [2, 3, 4, 5]
