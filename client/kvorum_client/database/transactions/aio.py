@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._transactions.scoped_view import ScopedView
+from kvorum_client.database.transactions.iterators import for_this_run
 from kvorum_client.database.transactions.pending import to_await, writes_if_awaited
 from kvorum_client.database.values.codecs import (
     as_codec,
@@ -125,7 +126,7 @@ class AsyncTransaction(AsyncReadTransaction):
     @to_await
     async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
         """Return the values of ``keys`` in the same order; ``default`` for each missing key."""
-        keys = keys_of(keys)
+        keys = keys_of(for_this_run(self.client, keys, "keys"))
         return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
 
     @to_await
@@ -198,6 +199,7 @@ class AsyncTransaction(AsyncReadTransaction):
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
         """Set several keys at the commit. If one pair cannot be encoded, none is set."""
+        pairs = for_this_run(self.client, pairs, "pairs")
         ends = lifetime(ttl, lease)
         _set_all(self.client, encode_pairs(self.space, self.codec, pairs_of(pairs)), ends)
 
@@ -212,7 +214,7 @@ class AsyncTransaction(AsyncReadTransaction):
 
     def delete_many(self, keys: Iterable[Key]) -> None:
         """Delete several keys at the commit."""
-        _delete_all(self.client, self.space, keys)
+        _delete_all(self.client, self.space, for_this_run(self.client, keys, "keys"))
 
     def expire(self, key: Key, ttl: Seconds) -> None:
         """Make a key expire ``ttl`` seconds after the commit, if the key exists then."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import threading
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client.database.transactions.iterators import for_this_run
 from kvorum_client.database.values.given import keys_of
 
 if TYPE_CHECKING:
@@ -123,7 +124,8 @@ class Transaction(ReadTransaction):
 
     def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
         """Return the values of ``keys`` in the same order; ``default`` for each missing key."""
-        return self._thread.run(self.transaction.get_many(keys_of(keys), default))
+        keys = keys_of(for_this_run(self.transaction.client, keys, "keys"))
+        return self._thread.run(self.transaction.get_many(keys, default))
 
     def keys(
         self,
