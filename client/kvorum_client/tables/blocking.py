@@ -241,7 +241,7 @@ class Index[R]:
             end: The upper bound of the next field, exclusive.
             reverse: Begin with the last record.
             limit: The maximum number of records, up to 10,000.
-            after: The `Page.cursor` of the previous page. Any other text raises `InvalidRequestError`.
+            after: The `Page.cursor` of an earlier page, of either direction. Any other text raises `CursorError`.
             skip_unreadable: List the unreadable records in `Page.unreadable`, instead of raising for the first.
         """
         page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
