@@ -102,18 +102,22 @@ class Checks[R]:
         """The first of these fields whose sort key in the row is not that of the record's value."""
         for path in paths:
             value = value_at(record, path)
-            try:
-                is_right = row.sorts_as(path, value) or self._has_sort_keys(row, path, value)
-            except TypeError as error:  # such as a URL, which sorts as its text
-                pass_on(error)
-                written = Row(self.shape.dump(record), {}).at(path)
-                is_right = written == row.at(path) or (written is None and row.at(path) is ABSENT)
-            except ValueError as error:  # no index takes it
-                pass_on(error)
-                is_right = True
-            if not is_right:
+            if not self._sorts_as(record, row, path, value) and not any(
+                self._sorts_as(record, row, path, each) for each in self.shape.indexed(path, value)
+            ):
                 return path
         return None
+
+    def _sorts_as(self, record: R, row: Row, path: str, value: Any) -> bool:
+        try:
+            return row.sorts_as(path, value) or self._has_sort_keys(row, path, value)
+        except TypeError as error:  # such as a URL, which sorts as its text
+            pass_on(error)
+            is_left_out = path in row.sort and row.at(path) is ABSENT
+            return is_left_out or Row(self.shape.dump(record), {}).at(path) == row.at(path)
+        except ValueError as error:  # no index takes it
+            pass_on(error)
+            return True
 
     def _has_sort_keys(self, row: Row, path: str, value: Any) -> bool:
         if path.endswith(ITEMS):

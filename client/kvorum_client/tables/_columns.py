@@ -142,7 +142,10 @@ class Columns[R]:
         completed = self._definition.completed(whole)
         if completed is not whole:
             before, after = (shape.read(to_text(each.fields), "ignore") for each in (whole, completed))
-            if change := first_change(before, after):
+            # A list has no sort key, so its index needs a default stored, as the field converts it.
+            if (
+                change := first_change(before, after)
+            ) and f"{shape.spelt(change.path)}{ITEMS}" not in self._definition.types:
                 msg = f"the default of an index would change {shape.spelt(change.path)!r}: drop that index"
                 raise ValueError(msg)
         for path in self._definition.types:

@@ -8,8 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._json import as_null
-from kvorum_client.tables._order import kind_of, sort_key
+from kvorum_client.tables._order import has_order, kind_of, sort_key
 from kvorum_client.tables._rows import ITEMS, names_of
 from kvorum_client.tables._values import default_of, fields_of, first_change
 
@@ -26,12 +25,9 @@ class Lookup:
         self._path, self._type = path, shape.paths.type_of(path)
         self.kinds = shape.paths.kinds(path)
         """The kinds of value that the field may have. None among them stands for any."""
-        self._name, owners = names_of(path)[-1], shape.paths.owners(path)
-        self._defaults = [default_of(fields_of(cls)[self._name]) for cls in owners]
-        fields = [shape.outline.alone(cls, self._name) for cls in owners]
-        # A field behind a union has a reader and a writer in each member.
-        self._readers = [partial(each.validate_python, strict=False) for each, _ in fields if shape.may_change(path)]
-        self._writers = [partial(each.to_python, mode="json", warnings=False, fallback=as_null) for _, each in fields]
+        self._shape, self._name, self._owners = shape, names_of(path)[-1], shape.paths.owners(path)
+        self._converting = self._owners if shape.may_change(path) else []
+        self._defaults = [default_of(fields_of(cls)[self._name]) for cls in self._owners]
 
     def bound(self, value: object) -> object:
         """The value in the field's type of number. Another kind, such as "17" for 17, would silently find nothing."""
@@ -48,31 +44,32 @@ class Lookup:
     def spellings(self, value: object) -> list[bytes]:
         """The sort keys to look for, in turn: that of the value itself, and those of its conversions."""
         bound = self.bound(value)
-        keys = _results(partial(self.sort_key, each) for each in (value, bound, *self.conversions(bound)))
+        defaults = self._shape.indexed(self._path, value) if self._is_default(value) else []
+        keys = _results(partial(self.sort_key, each) for each in (*defaults, value, bound, *self.conversions(bound)))
         return [*dict.fromkeys(keys)] or [self.sort_key(bound)]
 
     def conversions(self, value: object) -> list[object]:
         """What a record has if it was made with this value, such as an address in lower case."""
-        return [] if value is None else _results(partial(self._through, each, value) for each in self._readers)
+        return [] if value is None else _results(partial(self._converted, cls, value) for cls in self._converting)
 
     def sort_key(self, value: object) -> bytes:
-        """A value without an order, such as a URL, sorts as its JSON. A default without JSON sorts as None."""
-        try:
+        """A value without an order, such as a URL, sorts as its field writes it."""
+        if has_order(value):
             return sort_key(value)
-        except TypeError:
-            written = next(iter(_results(partial(self._through, each, value) for each in self._writers)), None)
-            if written is None and not self._is_default(value):
-                raise
-        return sort_key(written)
+        written = self._of_one(partial(self._shape.outline.written, self._owners[0], self._name), value)
+        return sort_key(value if written is None else written)
 
     def _is_default(self, value: object) -> bool:
         return any(not first_change(default, value) for default in self._defaults)
 
-    def _through(self, call: Callable[[Any], Any], value: object) -> object:
-        if not self._path.endswith(ITEMS):
-            return call({self._name: value})[self._name]
-        (item,) = call({self._name: [value]})[self._name]
-        return item
+    def _converted(self, cls: Any, value: object) -> object:
+        validator, name = self._shape.outline.alone(cls, self._name)[0], self._name
+        return self._of_one(lambda held: validator.validate_python({name: held}, strict=False)[name], value)
+
+    def _of_one(self, call: Callable[[object], Any], value: object) -> object:
+        """What a call for the whole field makes of one value, which may be an item of a list."""
+        (result,) = call([value]) if self._path.endswith(ITEMS) else [call(value)]
+        return result
 
 
 def _results[T](calls: Iterable[Callable[[], T]]) -> list[T]:

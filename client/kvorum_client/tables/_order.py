@@ -52,6 +52,11 @@ def kind_of(cls: type) -> int | None:
     return None
 
 
+def has_order(value: object) -> bool:
+    """Whether a value has a sort key of its own. Others, such as a URL, sort as their JSON."""
+    return value is None or isinstance(value, Enum) or kind_of(type(value)) is not None
+
+
 def from_text(text: str, type_name: str) -> object:
     """The value that JSON has as this text. Raises ValueError if the text is none of that type."""
     try:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from pydantic_core import SchemaSerializer, SchemaValidator, core_schema
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tables._json import is_same_json, shown, to_text, validated
+from kvorum_client.tables._json import as_null, is_same_json, shown, to_text, validated
 from kvorum_client.tables._rows import ABSENT
 from kvorum_client.tables._values import default_of, fields_of, first_change, is_constant
 
@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
 type _Node = Mapping[str, Any]
 
+_AS_JSON: Final[dict[str, Any]] = {"mode": "json", "by_alias": False, "warnings": False, "fallback": as_null}
 _FIELDS: Final = ("model-fields", "dataclass-args")
 _CHANGING: Final = (
     *("function", "post_init", "custom_init", "validate_default", "validation_alias", "choices"),
@@ -106,15 +107,31 @@ class Outline:
             self._alone[cls, name] = SchemaValidator(schema, config), SchemaSerializer(schema, config)
         return self._alone[cls, name]
 
-    def gives_back(self, cls: Any, name: str) -> bool:
-        """Whether a field reads the JSON of its default as an equal value. Pydantic never validates a default."""
-        default = self._default(cls, name)
+    def written(self, cls: Any, name: str, value: Any) -> Any:
+        """The JSON of a field's value. None if it has none."""
         try:
-            read = validated(self.alone(cls, name)[0], to_text({name: shown(default)}))[name]
+            return self.alone(cls, name)[1].to_python({name: value}, **_AS_JSON).get(name)
+        except Exception as error:  # noqa: BLE001 - a serializer may raise anything without its record
+            pass_on(error)
+            return shown(value, as_null)
+
+    def read_back(self, cls: Any, name: str, value: Any) -> Any:
+        """What a field reads from the JSON of a value, if that is equal. Otherwise `ABSENT`."""
+        try:
+            read = validated(self.alone(cls, name)[0], to_text({name: self.written(cls, name, value)}))[name]
         except Exception as error:  # noqa: BLE001 - code that misses the other fields raises no ValueError
             pass_on(error)
-            return default is not None and not isinstance(error, ValueError)
-        return not first_change(default, read, by_value=True)
+            return ABSENT if value is None or isinstance(error, ValueError) else value
+        return ABSENT if first_change(value, read, by_value=True) else read
+
+    def indexed(self, cls: Any, name: str, value: Any) -> Any:
+        """What an index takes for a value. A default that is left out counts as its field converts it, or as None."""
+        if value is None or first_change(self._default(cls, name), value) or fields_of(value.__class__):
+            return value
+        if (read := self.read_back(cls, name, value)) is not ABSENT:
+            return read
+        held = self._converted(cls, name, value)
+        return held if first_change(value, held) else None
 
     def _must_be_checkable(self, name: str) -> None:
         """Refuse the types with which the rules of tables can't be kept."""
@@ -143,12 +160,14 @@ class Outline:
         """A constant default as a read gives it."""
         default = default_of(field := fields_of(cls)[name])
         is_validated = field.validate_default or _config(self._nodes.get(cls, {})).get("validate_default")
-        if default is not ABSENT and is_validated:
-            try:
-                return self.alone(cls, name)[0].validate_python({name: default})[name]
-            except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
-                pass_on(error)
-        return default
+        return self._converted(cls, name, default) if default is not ABSENT and is_validated else default
+
+    def _converted(self, cls: Any, name: str, value: Any) -> Any:
+        try:
+            return self.alone(cls, name)[0].validate_python({name: value}, strict=False)[name]
+        except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
+            pass_on(error)
+            return value
 
     def _holders(self, model: _Node) -> list[str]:
         return [name for name, field in self._fields(model).items() if _models(self._below(field))]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import date, datetime
 from decimal import Decimal
-from enum import EnumType
+from enum import Enum, EnumType
 from types import NoneType
 from typing import (
     TYPE_CHECKING,
@@ -23,15 +23,17 @@ from typing import (
 
 import pydantic
 
-from kvorum_client.tables._json import shown, sort_keys
 from kvorum_client.tables._order import FROM_TEXT, KIND_NAMES, kind_of
 from kvorum_client.tables._rows import ABSENT, ITEMS, names_of
+from kvorum_client.tables._sort_keys import sort_keys
 from kvorum_client.tables._values import default_of, fields_of, is_model
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
 
     from pydantic.fields import FieldInfo
+
+    from kvorum_client.tables._outline import Outline
 
 _STANDS_FOR: Final[dict[Any, type]] = {
     pydantic.AwareDatetime: datetime,
@@ -55,7 +57,9 @@ class _Step(NamedTuple):
     def classes(self) -> list[Any]:
         """The classes of its values, or of their items. There are no items if a value may be no list."""
         classes = [cls for field in self.fields.values() for cls in _members(field.annotation)]
-        return _items(classes) if self.of_items else classes
+        markers = [type(field.default) for field in self.fields.values() if isinstance(field.default, Enum)]
+        absent = [cls for marker in markers for cls in _members(marker)]
+        return _items([cls for cls in classes if cls not in absent]) if self.of_items else classes
 
 
 class Paths:
@@ -94,7 +98,7 @@ class Paths:
         """The classes that declare the last field of a path."""
         return [*step.fields] if (step := self._last(path)) else []
 
-    def defaults(self, path: str, is_storable: Callable[[Any, str], bool]) -> Iterator[tuple[str, Any, dict[str, str]]]:
+    def defaults(self, path: str, outline: Outline) -> Iterator[tuple[str, Any, dict[str, str]]]:
         """
         The arguments of `Row.with_default` for a field and for those around it, if their defaults are constant.
 
@@ -104,11 +108,13 @@ class Paths:
             if step.is_in_union:
                 return
             ((cls, field),) = step.fields.items()
-            default, name = default_of(field), names_of(step.path)[-1]
+            name = names_of(step.path)[-1]
             if is_model(field.default_factory):
                 yield step.path, {}, {}
-            elif default is not ABSENT and is_storable(cls, name) and shown(default) not in (None, []):
-                yield step.path, shown(default), dict(sort_keys(default, shown(default), step.path))
+            elif (default := default_of(field)) is not ABSENT:
+                written = outline.written(cls, name, default := outline.indexed(cls, name, default))
+                if written not in (None, []) and outline.read_back(cls, name, default) is not ABSENT:
+                    yield step.path, written, dict(sort_keys(outline, default, written, step.path))
 
     def _last(self, path: str) -> _Step | None:
         steps = [*self._along(path)]

@@ -50,7 +50,7 @@ class Records[R]:
         if len(lists := [path for path in fields if path.endswith(ITEMS)]) > 1:
             msg = f"an index may have one list, not {' and '.join(lists)}"
             raise ValueError(msg)
-        defaults = [default for path in fields for default in paths.defaults(path, self.shape.outline.gives_back)]
+        defaults = [default for path in fields for default in paths.defaults(path, self.shape.outline)]
         spec = Spec(fields, unique, defaults, items=paths.type_of(lists[0]) if lists else None)
         self.specs[spec.name] = spec
         return spec, lookups

@@ -11,11 +11,12 @@ from pydantic_core import from_json
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tables._errors import UnfitError
-from kvorum_client.tables._json import as_null, shown, sort_keys, to_text, validated
+from kvorum_client.tables._json import as_null, shown, to_text, validated
 from kvorum_client.tables._members import objects
 from kvorum_client.tables._outline import Outline
 from kvorum_client.tables._paths import Paths
-from kvorum_client.tables._rows import Row, names_of
+from kvorum_client.tables._rows import ABSENT, Row, names_of
+from kvorum_client.tables._sort_keys import sort_keys
 from kvorum_client.tables._values import Change, first_change, is_model
 
 if TYPE_CHECKING:
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 _FORBIDDEN: Final = ("extra_forbidden", "unexpected_keyword_argument")
 """The types of pydantic's errors for a member without a field."""
 _ERRORS_SHOWN: Final = 5
+_ATTEMPTS: Final = ("none", "unfit", "unset")
+"""Which defaults a put leaves out, in turn. A field may not read its default, or a whole model may object to one."""
 
 
 class Shape[R]:
@@ -49,16 +52,16 @@ class Shape[R]:
         again, fields, is_same = self._round_trip(record)
         if not is_same:  # the JSON of the annotated types is what other writers index
             again, fields, _ = self._round_trip(again)
-        return again, Row(fields, dict(sort_keys(again, fields, "")))
+        return again, Row(fields, dict(sort_keys(self.outline, again, fields, "")))
 
     def _round_trip(self, record: R) -> tuple[R, dict[str, Any], bool]:
         """The record after a read, its JSON, and whether each type has stayed. Defaults go if they are in the way."""
         reasons: list[str] = []
-        for left_out in ("no defaults", "the unfit ones", "the unset ones"):
+        for attempt in _ATTEMPTS:
             try:
                 fields = self.dump(record)
-                if reasons:
-                    self._leave_out(record, fields, all_unset=left_out == "the unset ones")
+                if attempt != "none":
+                    self._choose_defaults(record, fields, only_set=attempt == "unset")
                 again = self._load(to_text(fields))
             except Exception as error:  # noqa: BLE001 - a validator may raise anything
                 pass_on(error)
@@ -69,15 +72,24 @@ class Shape[R]:
                 return again, fields, is_same
             reasons.append(self._described(change))
         is_sql = any(getattr(cls, "model_config", {}).get("table") for cls in self.outline.models)
-        raise UnfitError(reasons[1] + (". With SQLModel, use a class without table=True" if is_sql else ""))
+        raise UnfitError(reasons[-2] + (". With SQLModel, use a class without table=True" if is_sql else ""))
 
-    def _leave_out(self, record: R, fields: dict[str, Any], *, all_unset: bool) -> None:
+    def _choose_defaults(self, record: R, fields: dict[str, Any], *, only_set: bool) -> None:
+        """Give the JSON of a record all its values, except the defaults that their fields can't read."""
         for model, value, members, _ in objects(self.outline.models, record, fields, ()):
-            for name in model.defaults.keys() & members.keys():
-                is_unwanted = all_unset and name not in getattr(value, "model_fields_set", ())
-                is_default = not first_change(model.defaults[name], getattr(value, name))
-                if is_default and (is_unwanted or not self.outline.gives_back(type(value), name)):
-                    del members[name]
+            for name, default in model.defaults.items():
+                cls, held = type(value), getattr(value, name)
+                is_unwanted = only_set and name not in getattr(value, "model_fields_set", ())
+                if not first_change(default, held) and (
+                    is_unwanted or self.outline.read_back(cls, name, held) is ABSENT
+                ):
+                    members.pop(name, None)
+                elif name not in members:
+                    members[name] = self.outline.written(cls, name, held)
+
+    def indexed(self, path: str, value: object) -> list[object]:
+        """`Outline.indexed` for each class that has the field of a path."""
+        return [self.outline.indexed(cls, names_of(path)[-1], value) for cls in self.paths.owners(path)]
 
     def _described(self, change: Change) -> str:
         given, read = type(change.given).__name__, type(change.read).__name__
@@ -150,13 +162,18 @@ class Shape[R]:
             pass_on(error)
             return b""
 
-    def dump(self, record: R) -> dict[str, Any]:
+    def dump(self, record: R, *, exclude_defaults: bool = False) -> dict[str, Any]:
         """The fields of a record as JSON has them."""
         dump = functools.partial(self._serializer.to_python, by_alias=False, round_trip=True, warnings=False)
         try:
-            fields: dict[str, Any] = dump(record, mode="json", fallback=as_null)
+            fields: dict[str, Any] = dump(record, mode="json", exclude_defaults=exclude_defaults, fallback=as_null)
         except UnicodeDecodeError:
-            fields = shown(dump(record, mode="python"), as_null)
+            fields = shown(dump(record, mode="python", exclude_defaults=exclude_defaults), as_null)
+        except ValueError as error:  # a serializer may raise on a default
+            pass_on(error)
+            if exclude_defaults:
+                raise
+            self._choose_defaults(record, fields := self.dump(record, exclude_defaults=True), only_set=False)
         if self.outline.writes_aliases:
             for model, _, members, _ in objects(self.outline.models, record, fields, ()):
                 for name, aliases in model.aliases.items():

@@ -10,7 +10,7 @@ import dataclasses
 import enum
 import random
 from collections import Counter, OrderedDict, defaultdict
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -37,6 +37,14 @@ class NotGiven:
 
     def __deepcopy__(self, memo):
         return self
+
+
+class Unset(pydantic.BaseModel, frozen=True):
+    """A marker that writes itself as text."""
+
+    @pydantic.model_serializer
+    def _write(self):
+        return "~unset~"
 
 
 class Meter(enum.StrEnum):
@@ -126,6 +134,11 @@ KINDS = [
     Kind(str | Literal[Absent.ABSENT], Absent.ABSENT, ("a",)),
     Kind(int, NOT_GIVEN, (1,)),
     Kind(int | pydantic.MISSING, pydantic.MISSING, (1,)),
+    Kind(str | Unset, Unset(), ("a",)),
+    Kind(list[str] | Literal[Absent.ABSENT], Absent.ABSENT, (["a"],)),
+    Kind(bool, 0, (True,)),
+    Kind(Annotated[date, PlainSerializer(date.isoformat)], None, (NOON.date(),)),
+    Kind(pydantic.SecretStr, "", (pydantic.SecretStr("other"),), False),
     Kind(Meter, "calls", (Meter.CALLS,)),
     Kind(Color, "red", (Color.RED,)),
     Kind(date, "2030-01-01", (NOON.date(),)),
@@ -247,7 +260,7 @@ def judge(db, seed, kinds):
         assert read == stored
         for name, is_list, index in indexes if read else ():
             held = getattr(case.innermost(read), name)
-            for value in (held or ()) if is_list else [held]:
+            for value in (held if isinstance(held, Collection) else ()) if is_list else [held]:
                 assert (index.page(db, value).items, index.count(db, value)) == ([read], 1), (name, value)
     assert table.check(db) == []
     if stored:
@@ -295,23 +308,46 @@ def test_defaults_that_a_model_validator_objects_to_are_left_out(store):
     assert table.get(store, 1) == cls(id=1, pay=OneOf(iban="b"))
 
 
-@pytest.mark.parametrize(("default", "needs_rewrite"), [(0, False), (0.1, True), (Absent.ABSENT, True)])
-def test_index_on_a_new_field_stores_no_default_that_a_read_would_change(store, default, needs_rewrite):
-    """Only the class can index such a default, so `prepare` asks for a rewrite."""
-    fields, db = {"id": (int, REQUIRED)}, store / repr(default)
-    old, new = make_class(True, fields), make_class(True, fields | {"price": (Decimal, default)})
+@pytest.mark.parametrize(
+    ("annotation", "default", "converted"),
+    [
+        (Decimal, 0, Decimal(0)),
+        (Decimal, 9.99, Decimal("9.99")),
+        (Color, "red", Color.RED),
+        (date, "2030-01-01", NOON.date()),
+        (pydantic.HttpUrl, "https://example.com", pydantic.HttpUrl("https://example.com")),
+        (pydantic.Base64Bytes, b"abc", b"abc"),
+        (str | Literal[Absent.ABSENT] | None, Absent.ABSENT, None),
+        (list[Color], ("red",), [Color.RED]),
+    ],
+)
+def test_index_takes_a_default_as_its_field_converts_it(store, request, annotation, default, converted):
+    """One lookup finds the records of older code, those with the default, and those with the converted value."""
+    fields, db, is_list = {"id": (int, REQUIRED)}, store / request.node.name, isinstance(converted, list)
+    old, new = make_class(False, fields), make_class(False, fields | {"value": (annotation, default)})
     before, after = (kvorum.Table("thing", cls, key="id") for cls in (old, new))
-    by_price = after.index("price")
     before.prepare(db)
     before.put(db, old(id=1))
-    if needs_rewrite:
-        with pytest.raises(ValueError, match="Rewrite the table first"):
-            after.prepare(db)
-        after.rewrite(db, "fill", dict)
+    after.put(db, new(id=2))
+    index = after.index("value[]" if is_list else "value")
     after.prepare(db)
-    before.put(db, old(id=1))
+    before.put_many(db, [old(id=2), old(id=3)])
+    after.put_many(db, [new(id=4), new(id=5, value=converted)])
 
-    assert by_price.page(db, default).items == [new(id=1)]
+    for value in converted if is_list else (default, converted):
+        assert [record.id for record in index.page(db, value).items] == [1, 2, 3, 4, 5]
+    assert after.check(db) == []
+
+
+def test_marker_for_absent_is_never_a_duplicate(store):
+    """As None is not."""
+    cls = make_class(True, {"id": (int, REQUIRED), "email": (str | Literal[Absent.ABSENT], Absent.ABSENT)})
+    table = kvorum.Table("user", cls, key="id")
+    by_email = table.index("email", unique=True)
+    table.prepare(store)
+    table.put_many(store, [cls(id=1), cls(id=2)])
+
+    assert by_email.page(store, Absent.ABSENT).items == [cls(id=1), cls(id=2)]
 
 
 def test_batches_take_tuples_and_name_an_unfit_record(store):
