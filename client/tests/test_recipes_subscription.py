@@ -196,17 +196,37 @@ def test_a_handler_may_delete_what_it_has_handled(kvorum_db):
 
 @pytest.mark.parametrize("batch", [1, 100])
 @pytest.mark.parametrize(
-    ("write", "value"), [(lambda tr, key: tr.increment(key), 2), (lambda tr, key: tr.delete(key), None)]
+    ("write", "value"), [(lambda tr, key: tr.increment(key), 18), (lambda tr, key: tr.delete(key), None)]
 )
-def test_a_handler_that_answers_its_own_write_ends_each_run(kvorum_db, write, value, batch):
-    """Only the answer to the program's write is committed, however often the subscription starts."""
+def test_a_handler_that_always_answers_its_own_write_ends_the_run(kvorum_db, write, value, batch):
+    """It has answered the program's write, and 16 of its own."""
     db = kvorum_db
     db.set(("item", 1), 1)
-    for _ in range(3):
-        subscription = kvorum.Subscription(db, "log", "item", batch=batch)
-        with pytest.raises(kvorum.InvalidRequestError, match="write nothing for the change"):
-            subscription.run(lambda tr, change: change.cleared or write(tr, change.key))
-        assert db.get(("item", 1)) == value
+    subscription = kvorum.Subscription(db, "log", "item", batch=batch)
+    with pytest.raises(kvorum.InvalidRequestError, match="write nothing if"):
+        subscription.run(lambda tr, change: change.cleared or write(tr, change.key))
+    assert db.get(("item", 1)) == value
+
+
+@pytest.mark.parametrize("batch", [1, 100])
+def test_a_handler_may_take_records_through_several_states(kvorum_db, batch):
+    """Also if the program resets a record each time before the handler's write has come back."""
+    db, resets, done = kvorum_db, iter(range(40)), set()
+    db.set_many({("order", number): "new" for number in range(20)})
+    subscription = kvorum.Subscription(db, "states", "order", batch=batch)
+
+    def advance(tr, change):
+        if change.key == ("order", 0) and change.value == "checked" and next(resets, None) is not None:
+            db.set(change.key, "new")
+        if not change.cleared and (state := tr.get(change.key)) != "done":
+            tr.set(change.key, {"new": "checked", "checked": "done"}[state])
+        elif change.value == "done":
+            done.add(change.key)
+        if len(done) == 20:
+            subscription.stop()
+
+    subscription.run(advance)
+    assert {value for _, value in db.items("order")} == {"done"}
 
 
 @pytest.mark.parametrize(

@@ -46,8 +46,8 @@ if TYPE_CHECKING:
     from kvorum_client.toolkit import Key, Seconds
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
-    _Item = tuple[Change, bytes | None, int | None]
-    """A change, its packed key unless it is ``cleared``, and the version of its commit unless it is initial."""
+    _Item = tuple[Change, bytes | None, int]
+    """A change, its packed key unless it is ``cleared``, and the version of its commit. That is 0 if it is initial."""
 
 FAMILY: Final = "kvorum.subscriptions"
 """Column family of the positions, so that no subscription hears of them."""
@@ -60,6 +60,9 @@ GROWTH: Final = 1.05
 
 TRIES: Final = 8
 """Of a transaction that may as well be smaller. One that holds a single commit tries until its timeout."""
+
+ROUNDS_MAX: Final = 16
+"""How often in a row a handler may write a followed key in answer to its own write."""
 
 _log: Final = logging.getLogger("kvorum")
 
@@ -84,7 +87,7 @@ class AsyncSubscription:
 
     The changes of one commit are handled in one transaction, unless that exceeds a transaction's size or time,
     or conflicts until its timeout. Of the followed keys, the handler may write only that of its change.
-    That write comes back as a change, for which the handler must not write the key again.
+    That write comes back as a change. A handler that answers more than 16 in a row ends the run.
 
     The first change has ``cleared`` set and the key ``start``: the handler should drop all that it has derived. One
     change for each existing key follows. The subscription starts over in this way if its position is older than the
@@ -129,6 +132,8 @@ class AsyncSubscription:
         """A commit of so many changes has conflicted until its timeout, and none as large has succeeded since."""
         self._handled_s = 0.0
         """How long the handler took for a transaction that has not committed."""
+        self._rounds: dict[int, int] = {}
+        """By version, the own commits that will come back as changes, and how many own commits have led to each."""
         self._ttl = ttl_of(ttl, LEASE_TTL)
         self._stop = Stop()
 
@@ -203,7 +208,7 @@ class AsyncSubscription:
         """Also the first time: what the handler keeps may have come by an import, without the position."""
         page = steps[0] = steps[0]._replace(starts_over=False)
         position = page.split(0)[0].position if page.events else page.position
-        await self._handle(lock, handler, [(Change(self._start, None, cleared=True), None, None)], position)
+        await self._handle(lock, handler, [(Change(self._start, None, cleared=True), None, 0)], position)
 
     async def _hand_out(self, lock: AsyncLock, handler: _Handler, steps: deque[Step]) -> None:
         """Handle one batch, in as few transactions as can hold it."""
@@ -216,7 +221,7 @@ class AsyncSubscription:
     async def _try(self, lock: AsyncLock, handler: _Handler, steps: list[Step]) -> bool:
         """Handle steps in one transaction; False if they have proved too much, so that the next one takes half."""
         changes = [
-            (change_of(event, self._db.space, self._db.codec), event.key, None if step.is_page else event.version)
+            (change_of(event, self._db.space, self._db.codec), event.key, 0 if step.is_page else event.version)
             for step in steps
             for event in step.events
         ]
@@ -248,8 +253,10 @@ class AsyncSubscription:
         self, lock: AsyncLock, handler: _Handler, batch: list[_Item], position: Position, tries: float = math.inf
     ) -> None:
         """Commit the handler's writes together with the position after them."""
+        versions = {version for _, _, version in batch}
+        rounds = min((self._rounds.get(version, 0) for version in versions), default=0)
 
-        async def handled(tr: AsyncTransaction) -> None:
+        async def handled(tr: AsyncTransaction) -> ClientTransaction:
             nonlocal tries
             if (tries := tries - 1) < 0:
                 raise _KeepsFailingError
@@ -258,25 +265,28 @@ class AsyncSubscription:
             except LeaseLostError as problem:  # unlike that of a handler's own lock, this must not end the run
                 raise UnavailableError(str(problem)) from problem
             began = monotonic()
-            for change, key, version in batch:
+            for change, key, _ in batch:
                 since = len(tr.client.scopes.log.operations)
                 await _call(handler, tr, change)
-                await self._must_not_feed_itself(tr.client, since, key, version)
+                self._must_not_feed_itself(tr.client, since, key, rounds)
             self._handled_s = monotonic() - began
             self._store(tr.client, position)
+            return tr.client
 
-        await self._db.run(handled)
+        committed = await self._db.run(handled)
         self._handled_s = 0
+        for version in versions:
+            self._rounds.pop(version, None)
+        if committed.committed_version and any(committed.scopes.log.within(*self._watched, 0)):
+            self._rounds[committed.committed_version] = rounds + 1
 
-    async def _must_not_feed_itself(
-        self, tr: ClientTransaction, since: int, changed: bytes | None, version: int | None
-    ) -> None:
+    def _must_not_feed_itself(self, tr: ClientTransaction, since: int, changed: bytes | None, rounds: int) -> None:
         """Only the changed key may be written: another could come back as an initial value, which names no writer."""
         for write in tr.scopes.log.within(*self._watched, since):
             if write.key != changed or write.type == "CLEAR_RANGE":
                 advice = "follow fewer keys, or write only the key of the change"
-            elif version is not None and await self._has_committed(version):
-                advice = "write nothing for the change that comes from that write"
+            elif rounds > ROUNDS_MAX:
+                advice = "write nothing if the key needs no change"
             else:
                 continue
             key: Any = write.key
@@ -284,15 +294,6 @@ class AsyncSubscription:
                 key = self._db.space.unpack(key)
             msg = f"the handler of subscription {self._name!r} writes {key!r}, which the subscription follows, so it "
             raise InvalidRequestError(msg + f"could handle its own writes without end: {advice}")
-
-    async def _has_committed(self, version: int) -> bool:
-        """Whether the commit of this version was the subscription's own, and so has moved its position."""
-        before, after = self._db.client.transaction(), self._db.client.transaction()
-        before.set_read_version(version - 1)
-        after.set_read_version(version)
-        with contextlib.suppress(TransactionTooOldError):  # the next write of its own will be young enough
-            return await before.get(self._key, family=FAMILY) != await after.get(self._key, family=FAMILY)
-        return False
 
 
 async def _read_changes(reader: CommitReader) -> None:
