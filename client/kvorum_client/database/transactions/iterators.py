@@ -12,8 +12,8 @@ from typing import Any, Final, Self, cast
 
 _NAMED_FILE: Final = "_TemporaryFileWrapper"
 """What `tempfile.NamedTemporaryFile` returns is no iterator, but wraps one."""
-_NO_STAND_IN: Final = (Sized, contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager, groupby)
-"""A stand-in lacks the methods of the first three, and the groups of the last are used up too."""
+_NO_STAND_IN: Final = (Sized, contextlib.AbstractContextManager, groupby)
+"""A stand-in lacks the methods of the first two, and the groups of the last are used up too."""
 
 
 @functools.lru_cache
@@ -50,10 +50,9 @@ class _Tape:
         """Whether items may have left the source that no run can get again."""
         if isinstance(source, io.IOBase) or type(source).__name__ == _NAMED_FILE:
             self._note_start()
-        elif isinstance(source, _NO_STAND_IN) and not hasattr(source, "execute"):
-            self.is_spent = True
-        elif not hasattr(source, "execute") or getattr(source, "description", "") is not None:  # else it has no rows
-            self.stand_in = _Replay(self) if hasattr(source, "__next__") else _AsyncReplay(self)
+        elif not (is_cursor := hasattr(source, "execute")) or getattr(source, "description", "") is not None:
+            self.is_spent = not hasattr(source, "__next__") or (isinstance(source, _NO_STAND_IN) and not is_cursor)
+            self.stand_in = source if self.is_spent else _Replay(self)
 
     def _note_start(self) -> None:
         """A file that has nothing to read, such as a log, stays where it is."""
@@ -66,20 +65,27 @@ class _Tape:
                     self.start = start
                 self.is_spent = False
 
-    def __enter__(self) -> list[Any]:
-        return self.taken
 
-    def __exit__(self, kind: object, *_: object) -> None:
-        self.is_spent |= kind not in {None, StopIteration, StopAsyncIteration}  # a generator ends with its error
-
-
-class _StandIn:
-    """Has the class and the attributes of the tape's source."""
+class _Replay:
+    """An iterator that repeats what earlier runs have taken. It has the class and the attributes of the source."""
 
     _kvorum_tape: _Tape
 
     def __init__(self, tape: _Tape) -> None:
         vars(self)["_kvorum_tape"] = tape
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        if (tape := self._kvorum_tape).again:
+            return tape.again.popleft()
+        try:
+            tape.taken.append(item := next(tape.source))
+        except BaseException as problem:
+            tape.is_spent |= not isinstance(problem, StopIteration)  # a generator ends with its error
+            raise
+        return item
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -94,27 +100,3 @@ class _StandIn:
 
     def __setattr__(self, name: str, value: object) -> None:
         setattr(self._kvorum_tape.source, name, value)
-
-
-class _Replay(_StandIn):
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Any:
-        if (tape := self._kvorum_tape).again:
-            return tape.again.popleft()
-        with tape as taken:
-            taken.append(item := next(tape.source))
-        return item
-
-
-class _AsyncReplay(_StandIn):
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Any:
-        if (tape := self._kvorum_tape).again:
-            return tape.again.popleft()
-        with tape as taken:
-            taken.append(item := await anext(tape.source))
-        return item

@@ -42,7 +42,8 @@ def _innermost(call: _Call | None) -> _Call | None:
 
 
 def _this_task() -> asyncio.Task[Any] | None:
-    return (loop := asyncio._get_running_loop()) and asyncio.current_task(loop)  # noqa: SLF001 - raises no error
+    loop = asyncio._get_running_loop()  # noqa: SLF001 - raises no error
+    return None if loop is None else asyncio.current_task(loop)
 
 
 def call_running[T](tr: Any, function: Callable[..., T], *arguments: Any) -> T:
@@ -111,15 +112,18 @@ def given_or_running(tr: Any, kind: type = object) -> Any:
         msg = "in an async transaction, write `await task.aenqueue(...)`, or use the other async calls and AsyncQueue"
         msg += f"; a blocking transaction takes only blocking calls; {WAY_OUT}"
         raise TypeError(msg)
-    if isinstance(call.owner, int):  # beside gevent, kvorum's loop makes the calls of a blocking caller
-        is_own = call.owner == threading.get_ident() or here.runs is not None
-    else:
-        is_own = _works_for(call.owner, _this_task())
-    if not is_own:
+    if not _is_own(call.owner, kind):
         msg = "this task or thread began in a transaction's function, which is not waiting for it: to join, pass tr"
         msg += f", or call a @transactional function with tr; {WAY_OUT}"
         raise RuntimeError(msg)
     return tr
+
+
+def _is_own(owner: object, kind: type) -> bool:
+    """Beside gevent, kvorum's loop acts for a blocking caller. Without a kind, Django only looks for the thread."""
+    if isinstance(owner, int):
+        return owner == threading.get_ident() or here.runs is not None or kind is object
+    return _works_for(owner, _this_task())
 
 
 def _works_for(owner: object, task: Any) -> bool:

@@ -23,7 +23,6 @@ from kvorum_client.tasks._processes.inherited import SETTLE_S, instances
 from kvorum_idl import descriptors
 
 _DATAGRAMS: Final = "a datagram socket"
-_SQLITE: Final = b"SQLite format 3\0"
 
 
 class Channel(NamedTuple):
@@ -47,8 +46,7 @@ def shared() -> list[Channel]:
 def _shared() -> list[Channel]:
     found = descriptors.open_now()
     own = _own_inodes(found)
-    files = {each.fileno(): each.name for each in instances(io.FileIO) if not each.closed}
-    files = _opened_in_c(found) | files
+    files = _opened_in_c(found) | {each.fileno(): each.name for each in instances(io.FileIO) if not each.closed}
     channels = []
     for number, status in found.items():
         try:
@@ -60,26 +58,23 @@ def _shared() -> list[Channel]:
 
 
 def _opened_in_c(found: dict[int, os.stat_result]) -> dict[int, str]:
-    """
-    The paths of files without a Python object, such as SQLite's, apart from those of a ``file:`` database.
-
-    An empty file, such as a lock, has nothing to read. A mapped one, such as a font or a model, is read in memory.
-    """
-    paths, mapped = dict[int, str](), ""
-    with contextlib.suppress(OSError):  # only Linux has it
-        mapped = Path("/proc/self/maps").read_text(errors="surrogateescape")
+    """The paths of files without a Python object, such as SQLite's, apart from those of a ``file:`` database."""
     held = [found[each.descriptor] for each in _not_for_children() if getattr(each, "descriptor", -1) in found]
-    has_sqlite = "sqlite3" in sys.modules and bool(instances(sys.modules["sqlite3"].Connection))
-    for number in (number for number, status in found.items() if stat.S_ISREG(status.st_mode)):
-        with contextlib.suppress(OSError):  # closed meanwhile, or open only for writing
+    paths = {}
+    for number, status in found.items():
+        with contextlib.suppress(OSError):  # closed meanwhile, open only for writing, or not on Linux
             path = Path(f"/proc/self/fd/{number}").readlink()
-            if found[number].st_size:
-                counts = f" {path}\n" not in mapped or os.pread(number, len(_SQLITE), 0) == _SQLITE
-            else:
-                counts = has_sqlite  # a new database
-            if counts and not any(os.path.samestat(folder.stat(), own) for folder in path.parents for own in held):
+            is_own = any(os.path.samestat(folder.stat(), each) for folder in path.parents for each in held)
+            if stat.S_ISREG(status.st_mode) and not is_own and _is_read(number, path, status.st_size):
                 paths[number] = str(path)
     return paths
+
+
+def _is_read(number: int, path: Path, size: int) -> bool:
+    """An empty file, such as a lock, has nothing to read. A mapped one, such as a font, is read in memory."""
+    if not size:
+        return "sqlite3" in sys.modules and bool(instances(sys.modules["sqlite3"].Connection))  # a new database
+    return os.pread(number, 6, 0) == b"SQLite" or bytes(path) + b"\n" not in Path("/proc/self/maps").read_bytes()
 
 
 def _not_for_children() -> list[Any]:

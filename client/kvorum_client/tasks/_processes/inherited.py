@@ -28,7 +28,6 @@ SETTLE_S: Final = 0.2
 """A thread that was joined takes a moment to vanish."""
 _FILES: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 _CONTAINERS: Final = (dict, list, tuple, set, CellType, SimpleNamespace)
-_KVORUM: Final = ("kvorum.", "kvorum_client", "kvorum_idl")
 
 
 def lost_threads() -> list[str]:
@@ -61,31 +60,26 @@ def instances(*kinds: type) -> list[Any]:
 
 
 def has_process_lock(tasks: list[Any]) -> bool:
-    """
-    Whether the program has made a lock or a value of `multiprocessing`, which only forks can share.
-
-    The search leaves out installed libraries: the locks of a progress bar or a pool may well be one for each child.
-    """
-    if "multiprocessing.synchronize" not in sys.modules:
-        return False
-    packages = {str(getattr(each, "__module__", "")).partition(".")[0] for each in tasks}
-    libraries = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
-    modules = {name: vars(each) for name, each in [*sys.modules.items()] if type(each) is ModuleType}
-    own = {
-        name
-        for name, names in modules.items()
-        if name.partition(".")[0] in packages or not (names.get("__file__") or libraries[0]).startswith(libraries)
-    } - {name for name in modules if name.startswith(_KVORUM)}
-    left, seen = [*tasks, *(modules[name] for name in own)], set[int]()
-    while left:
+    """Whether the program's tasks or modules hold a lock or a value of `multiprocessing`. Only forks share these."""
+    own = _own_modules({str(getattr(each, "__module__", "")).partition(".")[0] for each in tasks})
+    left, seen = [*tasks, *own.values()], set[int]()
+    while left and "multiprocessing.synchronize" in sys.modules:
         kind = type(each := left.pop())
         home = str(getattr(each if issubclass(kind, type | FunctionType) else kind, "__module__", ""))
-        if home.startswith("multiprocessing.") and not callable(each) and hasattr(each, "acquire"):
+        if home.startswith("multiprocessing.") and hasattr(each, "acquire"):
             return True
         if id(each) not in seen and (home in own or issubclass(kind, _CONTAINERS)):
             seen.add(id(each))
             left += filter(gc.is_tracked, gc.get_referents(each))
     return False
+
+
+def _own_modules(packages: set[str]) -> dict[str, dict[str, Any]]:
+    """The globals of all modules but libraries: each child may well have its own lock of a progress bar or a pool."""
+    libraries = (sysconfig.get_path("stdlib"), *site.getsitepackages(), site.getusersitepackages())
+    modules = {name: vars(each) for name, each in [*sys.modules.items()] if type(each) is ModuleType}
+    foreign = {name for name, names in modules.items() if (names.get("__file__") or libraries[0]).startswith(libraries)}
+    return {name: each for name, each in modules.items() if name not in foreign or name.partition(".")[0] in packages}
 
 
 def _flush(objects: list[Any]) -> None:

@@ -72,14 +72,9 @@ def fork_server(
     if why:
         with contextlib.ExitStack() as undo:
             try:
-                if program is None:
-                    msg = "work has no load="
-                    raise _TrialError(msg)
-                if has_process_lock([each.function for each in app.tasks.values()]):
-                    msg = "the import has made a lock or a value of multiprocessing, which only forks can share"
-                    raise _TrialError(msg)
+                loadable = _loadable(app, program)
                 log.info("%s, so each child imports the program itself", why)
-                server = undo.enter_context(_spawned(program.with_names_of(app), settings.level))
+                server = undo.enter_context(_spawned(loadable, settings.level))
                 _try(server, traits(app), math.inf if is_asked else TRIAL_S, is_stopped)
             except _TrialError as problem:
                 if is_asked:
@@ -91,6 +86,17 @@ def fork_server(
                 return
     with _forked(app, shared) as server:
         yield server
+
+
+def _loadable(app: Tasks, program: Program | None) -> Program:
+    """What a spawned child loads. Raises `_TrialError` if the children must be forks."""
+    if program is None:
+        msg = "work has no load="
+        raise _TrialError(msg)
+    if has_process_lock([each.function for each in app.tasks.values()]):
+        msg = "the import has made a lock or a value of multiprocessing, which only forks can share"
+        raise _TrialError(msg)
+    return program.with_names_of(app)
 
 
 def _against_fork() -> tuple[str, list[channels.Channel]]:

@@ -252,11 +252,7 @@ class Store(schema.Keys):
             if holder is not None and not self._hands_on(tr, holder, behind, record):
                 await self._stand_for(tr, holder, record)
                 return holder["id"]
-            if holder is not None:
-                record |= {"state": "delayed", "behind": holder["id"]}
-                if before is not None and holder["state"] != "running":  # in a long line, asking would be slow
-                    await self._unstrand(tr, holder, record)
-                    before |= await joins.read(self, tr, [holder["id"]])
+            before = await self._line_up(tr, record, holder, before)
             tr.set(self._unique(record), encode(record["id"]))
         record = self.attach(tr, record if before is None else joins.held(record), "arguments", arguments)
         self.move(tr, [(None, record)])
@@ -266,6 +262,17 @@ class Store(schema.Keys):
             joins.review_again(self, tr, record)
             await joins.link(self, tr, record, before)
         return record["id"]
+
+    async def _line_up(
+        self, tr: Transaction, record: Record, holder: Record | None, before: dict[str, Record | None] | None
+    ) -> dict[str, Record | None] | None:
+        """Put a new job behind the holder of its key, and return the jobs that it awaits."""
+        if holder is not None:
+            record |= {"state": "delayed", "behind": holder["id"]}
+            if before is not None and holder["state"] != "running":  # in a long line, asking would be slow
+                await self._unstrand(tr, holder, record)
+                return before | await joins.read(self, tr, [holder["id"]])
+        return before
 
     def _hands_on(self, tr: Transaction, holder: Record, behind: str | None, wanted: Record) -> bool:
         """Whether the holder of a key gets a successor."""

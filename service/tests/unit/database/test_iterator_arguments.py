@@ -154,8 +154,8 @@ def test_items_that_cannot_be_repeated_commit_nothing(db, sql):
     assert db.get("loaded") is None
 
 
-async def test_each_run_sees_all_items_of_an_async_generator():
-    """An ordinary iterator is beside it."""
+async def test_async_function_gets_an_iterator_again_but_no_async_generator():
+    """An argument without a name is counted."""
 
     async def lines():
         for line in LINES:
@@ -165,8 +165,26 @@ async def test_each_run_sees_all_items_of_an_async_generator():
     async def load(tr, *sources):
         if await tr.get("rival") is None:
             await db.set("rival", 1)
-        tr.set("loaded", [[line async for line in sources[0]], [*sources[1]]])
+        tr.set("loaded", [line async for line in sources[0]] if len(sources) == 1 else [*sources[1]])
 
     async with kvorum.connect_async("memory:") as db:
-        await load(db, lines(), iter(LINES))
-        assert await db.get("loaded") == [LINES, LINES]
+        with pytest.raises(RuntimeError, match="argument number 2 is used up"):
+            await load(db, lines())
+        await db.delete("rival")
+        await load(db, None, iter(LINES))
+        assert await db.get("loaded") == LINES
+
+
+def test_calls_of_a_transaction_get_their_iterators_again(db):
+    """The function has no decorator, and finds the iterators in its closure."""
+    db.set("old", 1)
+    pairs, read, deleted = iter([("new", 2)]), iter(["new"]), iter(["old"])
+
+    def body(tr):
+        if tr.get("rival") is None:
+            db.set("rival", 1)
+        tr.set_many(pairs)
+        tr.delete_many(deleted)
+        return tr.get_many(read)
+
+    assert (db.run(body), db.get_many(["new", "old"])) == ([2], [2, None])
