@@ -79,10 +79,12 @@ def objects(models: dict[Any, Model], value: Any, stored: Any, path: Path) -> It
     if type(stored) is list and isinstance(value, _COLLECTIONS):
         for item, inner in zip(value, stored, strict=False):
             yield from objects(models, item, inner, path)
-    elif type(stored) is dict and isinstance(value, dict):
+    elif type(stored) is not dict:
+        return
+    elif isinstance(value, dict):
         for item, (name, inner) in zip(value.values(), stored.items(), strict=False):
             yield from objects(models, item, inner, (*path, name))
-    elif type(stored) is dict and (model := models.get(type(value))):
+    elif model := models.get(type(value)):
         yield model, value, stored, path
         for name in model.holders:
             yield from objects(models, getattr(value, name, None), stored.get(name), (*path, name))

@@ -34,16 +34,20 @@ def _differs(value: Any, written: Any) -> bool:
     )
 
 
+def _left_out(outline: Outline, model: Any, name: str) -> Any:
+    """What an index takes for a field that the JSON of its model lacks."""
+    seen = outline.indexed(type(model), name, held := getattr(model, name, None))
+    return seen if seen is held or has_order(seen) else outline.written(type(model), name, seen)
+
+
 def sort_keys(outline: Outline, value: Any, written: Any, path: str) -> Iterator[tuple[str, str]]:
     """The items of `Row.sort` for a value, which JSON shows as ``written``."""
-    cls: Any = type(value)
-    if isinstance(written, dict | None) and (unwritten := _unwritten(cls)):
-        for name, inner in (unwritten | (written or {})).items():
-            held = getattr(value, name, inner)
-            if name not in (written or ()) and (seen := outline.indexed(cls, name, held)) is not held:
-                held = seen if has_order(seen) else outline.written(cls, name, seen)
+    if isinstance(written, dict | None) and (unwritten := _unwritten(value.__class__)):
+        members = written or {}
+        for name, inner in (unwritten | members).items():
+            held = getattr(value, name, inner) if name in members else _left_out(outline, value, name)
             if not _is_plain(held, inner):
-                yield from sort_keys(outline, held, inner, f"{path}.{name}" if path else name)
+                yield from sort_keys(outline, held, inner, f"{path}.{name}".removeprefix("."))
     elif isinstance(value, bytes) or _differs(value, written):
         with suppress(TypeError):  # such as a URL, which sorts as its text
             try:

@@ -106,10 +106,8 @@ def first_change(given: Any, read: Any, *, heeds_order: bool = False, by_value: 
     """
     if given is read:
         return None
-    is_comparable = type(given) is type(read) or (by_value and _stands_for(given, read))
-    if not is_comparable or (pairs := _pairs(given, read, heeds_order=heeds_order)) is None:
-        is_equal = by_value and is_comparable and (given == read) is True
-        return None if is_equal or _is_same(given, read) else Change((), given, read)
+    if (pairs := _pairs(given, read, heeds_order=heeds_order, by_value=by_value)) is None:
+        return None if _is_same(given, read) or (by_value and _is_equal(given, read)) else Change((), given, read)
     for name, before, after in pairs:
         is_same = type(before) is type(after) in _PLAIN and before == after  # this saves most calls
         if not is_same and (change := first_change(before, after, heeds_order=heeds_order, by_value=by_value)):
@@ -117,15 +115,10 @@ def first_change(given: Any, read: Any, *, heeds_order: bool = False, by_value: 
     return None
 
 
-def _stands_for(given: Any, read: Any) -> bool:
-    """Whether values of two classes may count as one. Members of two enums may be equal, but mean different things."""
-    if any(isinstance(given, kind) and isinstance(read, kind) for kind in _CONTAINERS):
-        return True
-    return (given == read) is True and not (isinstance(given, Enum) and isinstance(read, Enum))
-
-
-def _pairs(given: Any, read: Any, *, heeds_order: bool) -> Iterable[_Pair] | None:
-    """What two values of one kind hold, side by side. None for single values."""
+def _pairs(given: Any, read: Any, *, heeds_order: bool, by_value: bool) -> Iterable[_Pair] | None:
+    """What two values of one kind hold, side by side. None for single values, and for those of two kinds."""
+    if type(given) is not type(read) and not (by_value and _are_alike(given, read)):
+        return None
     cls: Any = type(given)
     if fields := fields_of(cls):
         return _field_pairs(given, read, fields)
@@ -136,6 +129,16 @@ def _pairs(given: Any, read: Any, *, heeds_order: bool) -> Iterable[_Pair] | Non
     if isinstance(given, _SETS):
         return _keyed_pairs(dict.fromkeys(given), dict.fromkeys(read))
     return None
+
+
+def _are_alike(given: Any, read: Any) -> bool:
+    """Whether two classes differ only as a `Counter` does from a `dict`, or a generic model from its origin."""
+    return any(isinstance(given, kind) and isinstance(read, kind) for kind in _CONTAINERS) or _is_equal(given, read)
+
+
+def _is_equal(given: Any, read: Any) -> bool:
+    """Members of two enums may be equal, but they mean different things."""
+    return (given == read) is True and not (isinstance(given, Enum) and isinstance(read, Enum))
 
 
 def _field_pairs(given: Any, read: Any, names: Iterable[str]) -> list[_Pair]:

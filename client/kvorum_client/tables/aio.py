@@ -20,7 +20,7 @@ from kvorum_client.database import (
     ReadTransaction,
     transactional,
 )
-from kvorum_client.database.values.given import keys_of
+from kvorum_client.database.transactions.iterators import for_this_run
 from kvorum_client.errors import InvalidRequestError, TooLargeError
 from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tables import _walks, _writing
@@ -98,7 +98,8 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def put_many(self, db: _Source, records: Iterable[R], *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
         """Store all records in one transaction, or none. See `Table.put_many`."""
-        return _in_parts_else(db, self._put(_writable(db), self._records.rows(records), _ttl_s(ttl), "replace"))
+        rows = self._records.rows(listed(db, records, "records"))
+        return _in_parts_else(db, self._put(_writable(db), rows, _ttl_s(ttl), "replace"))
 
     @inspect.markcoroutinefunction
     def insert(self, db: _Source, record: R, *, ttl: Seconds | None = None) -> Coroutine[Any, Any, None]:
@@ -118,7 +119,7 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def get_many(self, db: _ReadSource, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, list[R | None]]:
         """Return the record or None for each key, in the order of the keys and from one snapshot."""
-        return self._get(db, several(keys), list)
+        return self._get(db, listed(db, keys, "keys"), list)
 
     @inspect.markcoroutinefunction
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
@@ -128,7 +129,8 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def delete_many(self, db: _Source, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, int]:
         """Delete these records in one transaction, and return how many of them existed."""
-        return _in_parts_else(db, self._delete(_writable(db), [*map(self._records.spellings, several(keys))], int))
+        wanted = [*map(self._records.spellings, listed(db, keys, "keys"))]
+        return _in_parts_else(db, self._delete(_writable(db), wanted, int))
 
     @inspect.markcoroutinefunction
     def page(
@@ -389,9 +391,13 @@ async def _count(db: _ReadSource, place: Place, span: Span, through: Spec | None
     return sum([page.count async for page in key_pages(tr.caller.call, fields, None, one_moment=True)])
 
 
-def several(keys: Iterable[RecordKey]) -> list[Any]:
-    """Several keys of records. Unlike a key of the database, none is a tuple."""
-    return [*keys] if isinstance(keys, tuple) else keys_of(keys)
+def listed[T](db: object, given: Iterable[T], name: str) -> list[T]:
+    """The keys or records of a batch. Each run of a transaction gets the same ones from an iterator."""
+    if isinstance(given, str | bytes):
+        msg = f"give a list of {name}: a {type(given).__name__} is one key"
+        raise TypeError(msg)
+    view = db._reads if isinstance(db, ReadTransaction) else db
+    return [*for_this_run(getattr(getattr(view, "_whole", view), "client", None), given, name)]
 
 
 def _text(what: str, given: object) -> str:

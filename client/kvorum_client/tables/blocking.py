@@ -14,7 +14,7 @@ from kvorum_client.database import (
     Transaction,
     transactional,
 )
-from kvorum_client.tables.aio import AsyncTable, several
+from kvorum_client.tables.aio import AsyncTable, listed
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
@@ -80,7 +80,7 @@ class Table[R]:
 
         Raises:
             DuplicateError: Another record has the same values in a unique index.
-            TypeError: The record would not be read back as it is.
+            TypeError: The record would not be read back equal.
             ValueError: A changed column has stored members that the class does not know.
         """
         _run(db, lambda twin: self._logic.put(twin, record, ttl=ttl, keep_ttl=keep_ttl))
@@ -92,7 +92,7 @@ class Table[R]:
         Raises:
             TooLargeError: No transaction can hold the records and their entries. Pass them in parts.
         """
-        records = list(records)  # a generator may block, so it runs in the caller's thread
+        records = listed(db, records, "records")  # a generator may block, so it runs in the caller's thread
         _run(db, lambda twin: self._logic.put_many(twin, records, ttl=ttl))
 
     def insert(self, db: Database | Transaction, record: R, *, ttl: Seconds | None = None) -> None:
@@ -133,12 +133,12 @@ class Table[R]:
 
     def get_many(self, db: Database | ReadTransaction, keys: Iterable[RecordKey]) -> list[R | None]:
         """Return the record or None for each key, in the order of the keys and from one snapshot."""
-        wanted = several(keys)
+        wanted = listed(db, keys, "keys")
         return _run(db, lambda twin: self._logic.get_many(twin, wanted))
 
     def delete_many(self, db: Database | Transaction, keys: Iterable[RecordKey]) -> int:
         """Delete these records in one transaction, and return how many of them existed."""
-        wanted = several(keys)
+        wanted = listed(db, keys, "keys")
         return _run(db, lambda twin: self._logic.delete_many(twin, wanted))
 
     def delete(self, db: Database | Transaction, key: RecordKey) -> bool:

@@ -16,7 +16,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tuples import SingleFloat, _decode, pack
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
 
 type Span = tuple[bytes, bytes]
 
@@ -81,10 +81,15 @@ def edges(bound: bytes, at: int, guides: Sequence[bytes] | None, beyond: bytes, 
         packed = bound[:end] if other is None else pack((other,), stem)
         return edges(packed + rest, len(packed), guides, beyond, depth + 1) if other in (None, number) else [packed]
 
+    return _around(number, stem, near, has_rest=bool(rest))
+
+
+def _around(number: Any, stem: bytes, near: Callable[..., list[bytes]], *, has_rest: bool) -> list[bytes]:
+    """The edges of a number in both types. ``near(other)`` gives those of another spelling, or of its own."""
     if type(number) is SingleFloat:
         return [*near(), stem + _FLOATS, stem + _BEHIND_NUMBERS]
     if number == 0:
-        return [*near(0), stem + _FLOATS, *near(-0.0), *([pack((0.0,), stem), *near(0.0)] if rest else [])]
+        return [*near(0), stem + _FLOATS, *near(-0.0), *([pack((0.0,), stem), *near(0.0)] if has_rest else [])]
     if type(number) is int:
         close = float(max(-sys.float_info.max, min(number, sys.float_info.max)))
         return [*near(), stem + _FLOATS, *near(close if close >= number else math.nextafter(close, math.inf))]

@@ -226,3 +226,20 @@ def test_only_an_index_on_a_list_gives_a_table_format_2(db):
     by_tag.drop(db)
 
     assert json.loads(stored.get(("issue", "definition")))["format"] == 1
+
+
+def test_batch_from_an_iterator_survives_a_conflict():
+    """The function takes its iterators from outside, so its first run uses them up."""
+    cls = make_dataclass("Item", [("id", int)])
+    items, rows, gone, wanted = kvorum.Table("item", cls, key="id"), map(cls, range(3)), iter([0]), iter([0, 1])
+
+    def load(tr):
+        if tr.get("rival") is None:
+            db.set("rival", 1)
+        items.put_many(tr, rows)
+        return items.delete_many(tr, gone), items.get_many(tr.snapshot, wanted)
+
+    with kvorum.connect("memory:") as db:
+        items.prepare(db)
+        assert db.run(load) == (1, [None, cls(1)])
+        assert items.count(db) == 2
