@@ -6,25 +6,30 @@ import contextlib
 import functools
 import io
 from collections import deque
-from collections.abc import Sized
 from itertools import groupby
-from typing import Any, Final, Self, cast
+from typing import Any, Final, cast
 
-_NAMED_FILE: Final = "_TemporaryFileWrapper"
-"""What `tempfile.NamedTemporaryFile` returns is no iterator, but wraps one."""
-_NO_STAND_IN: Final = (Sized, contextlib.AbstractContextManager, groupby)
-"""A stand-in lacks the methods of the first two, and the groups of the last are used up too."""
+_WRAPPERS: Final = ("_TemporaryFileWrapper", "FileStorage")
+"""The classes of `tempfile.NamedTemporaryFile` and of Flask's uploads have ``seek`` only by way of ``__getattr__``."""
+_BEYOND_STAND_IN: Final = ("__len__", "__bool__", "__getitem__", "__enter__")
+"""The special methods that a stand-in lacks."""
+_END: Final = object()
+"""Among the taken items: the iterator has ended here."""
 
 
 @functools.lru_cache
 def is_consumable(kind: type) -> bool:
-    """Whether reading uses up the objects of a class."""
-    return hasattr(kind, "__next__") or hasattr(kind, "__anext__") or kind.__name__ == _NAMED_FILE
+    """Whether reading may use up the objects of a class."""
+    return any(hasattr(kind, name) for name in ("__next__", "__anext__", "seek")) or kind.__name__ in _WRAPPERS
 
 
 def for_this_run(client: Any, given: Any, name: str) -> Any:
     """Return what a run of the transaction ``client`` gets for an argument. Raises if earlier runs have used it up."""
-    if not is_consumable(given.__class__) or callable(given) or (kept := getattr(client, "kept", None)) is None:
+    if not is_consumable(kind := type(given)) or callable(given) or (kept := getattr(client, "kept", None)) is None:
+        return given
+    if not hasattr(kind, "__next__") and not hasattr(kind, "__anext__"):  # a file's wrapper, such as an upload
+        inside = getattr(given, "__dict__", {})
+        for_this_run(client, inside.get("file", inside.get("stream")), name)
         return given
     if (tape := kept.get(id(given))) is None:
         tape = _Tape(given, client.scopes)
@@ -48,17 +53,18 @@ class _Tape:
         self.start: int | None = None
         self.is_spent = False
         """Whether items may have left the source that no run can get again."""
-        if isinstance(source, io.IOBase) or type(source).__name__ == _NAMED_FILE:
+        if isinstance(source, io.IOBase):
             self._note_start()
         elif not (is_cursor := hasattr(source, "execute")) or getattr(source, "description", "") is not None:
-            self.is_spent = not hasattr(source, "__next__") or (isinstance(source, _NO_STAND_IN) and not is_cursor)
+            is_rich = not is_cursor and any(hasattr(type(source), name) for name in _BEYOND_STAND_IN)
+            self.is_spent = is_rich or isinstance(source, groupby) or not hasattr(source, "__next__")
             self.stand_in = source if self.is_spent else _Replay(self)
 
     def _note_start(self) -> None:
         """A file that has nothing to read, such as a log, stays where it is."""
         if not (file := self.source).closed and file.readable():
             self.is_spent = True
-            with contextlib.suppress(OSError):  # a pipe, or a text file after `next`
+            with contextlib.suppress(OSError, AttributeError):  # a pipe, a text file after `next`, a streamed tar
                 start = file.tell()
                 if not file.writable() or file.seek(0, io.SEEK_END) != start:
                     file.seek(start)
@@ -74,15 +80,22 @@ class _Replay:
     def __init__(self, tape: _Tape) -> None:
         vars(self)["_kvorum_tape"] = tape
 
-    def __iter__(self) -> Self:
-        return self
+    def __iter__(self) -> Any:
+        """The source's own ``__iter__`` may set it to its beginning, or give another iterator."""
+        if (tape := self._kvorum_tape).again or (found := iter(tape.source)) is tape.source:
+            return self
+        tape.is_spent = True
+        return found
 
     def __next__(self) -> Any:
         if (tape := self._kvorum_tape).again:
-            return tape.again.popleft()
+            if (item := tape.again.popleft()) is _END:
+                raise StopIteration
+            return item
         try:
             tape.taken.append(item := next(tape.source))
         except BaseException as problem:
+            tape.taken.append(_END)
             tape.is_spent |= not isinstance(problem, StopIteration)  # a generator ends with its error
             raise
         return item

@@ -6,6 +6,7 @@ import io
 import itertools
 import os
 import sqlite3
+import tarfile
 import tempfile
 from unittest import mock
 
@@ -73,6 +74,71 @@ def test_each_run_sees_all_items(db, source, call):
     """The first run has read them all."""
     call(db, twice(db, list), source())
     assert db.get("loaded") == LINES
+
+
+def test_iterator_that_begins_anew_for_each_loop(db):
+    """Only ``__iter__`` gives it its items."""
+
+    class Lines(Pages):
+        def __init__(self):
+            pass
+
+        def __iter__(self):
+            super().__init__()
+            return self
+
+    twice(db, lambda rows: [[*rows], [*rows]])(db, Lines())
+    assert db.get("loaded") == [LINES, LINES]
+
+
+def test_what_no_stand_in_can_replace_serves_one_run(db):
+    """An iterator that can look ahead, and a member of an archive that cannot seek."""
+
+    class Peekable(Pages):
+        def __bool__(self):
+            return bool(self.left)
+
+    def until_empty(rows):
+        return [next(rows) for _ in range(9) if rows]
+
+    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
+        archive.addfile(tarfile.TarInfo("empty"))
+    packed.seek(0)
+    with tarfile.open(fileobj=packed, mode="r|") as archive:
+        for read, rows in (until_empty, Peekable()), (list, archive.extractfile(archive.next())):
+            db.delete("rival")
+            with pytest.raises(RuntimeError, match="argument rows is used up"):
+                twice(db, read)(db, rows)
+
+
+class UploadedFile:
+    """The shape of Django's and Starlette's uploads."""
+
+    def __init__(self, file):
+        self.file, self.read = file, file.read
+
+    def seek(self, offset):
+        self.file.seek(offset)
+
+
+class FileStorage:
+    """The shape of Flask's uploads."""
+
+    def __init__(self, stream):
+        self.stream = stream
+
+    def __getattr__(self, name):
+        return getattr(self.stream, name)
+
+
+@pytest.mark.parametrize("upload", [UploadedFile, FileStorage])
+def test_upload_is_read_again(db, upload):
+    """A large upload wraps a temporary file, which is a wrapper itself."""
+    with tempfile.NamedTemporaryFile("w+") as file:
+        file.write("tea")
+        file.seek(0)
+        twice(db, lambda given: given.read())(db, upload(file))
+    assert db.get("loaded") == "tea"
 
 
 def test_endless_counter_gives_up_only_what_is_taken(db):
