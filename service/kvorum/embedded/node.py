@@ -539,6 +539,11 @@ def _claim_files(path: Path, claim: Callable[[Path], Claim | None] | None) -> Cl
     return claimed
 
 
+def data_directories() -> set[Path]:
+    """The data directories of this process's nodes. A worker does not count their files as the program's."""
+    return {(node.directory / NODE).resolve() for node in [*_nodes.values()] if node.directory}
+
+
 def holder_of(directory: Path) -> str:
     """The id of the process that has opened a directory last."""
     try:

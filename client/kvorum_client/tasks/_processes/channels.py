@@ -14,7 +14,7 @@ import sys
 import time
 from multiprocessing.popen_fork import Popen
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from kvorum_client._base.beside_gevent import RealLoop
 from kvorum_client._base.interrupts import pass_on
@@ -59,13 +59,12 @@ def _shared() -> list[Channel]:
 
 def _opened_in_c(found: dict[int, os.stat_result]) -> dict[int, str]:
     """The paths of files without a Python object, such as SQLite's, apart from those of a ``file:`` database."""
-    held = [found[each.descriptor] for each in _not_for_children() if getattr(each, "descriptor", -1) in found]
+    own = getattr(sys.modules.get("kvorum.embedded.node"), "data_directories", set)()
     paths = {}
     for number, status in found.items():
         with contextlib.suppress(OSError):  # closed meanwhile, open only for writing, or not on Linux
             path = Path(f"/proc/self/fd/{number}").readlink()
-            is_own = any(os.path.samestat(folder.stat(), each) for folder in path.parents for each in held)
-            if stat.S_ISREG(status.st_mode) and not is_own and _is_read(number, path, status.st_size):
+            if stat.S_ISREG(status.st_mode) and own.isdisjoint(path.parents) and _is_read(number, path, status.st_size):
                 paths[number] = str(path)
     return paths
 
@@ -75,11 +74,6 @@ def _is_read(number: int, path: Path, size: int) -> bool:
     if not size:
         return "sqlite3" in sys.modules and bool(instances(sys.modules["sqlite3"].Connection))  # a new database
     return os.pread(number, 6, 0) == b"SQLite" or bytes(path) + b"\n" not in Path("/proc/self/maps").read_bytes()
-
-
-def _not_for_children() -> list[Any]:
-    """The sockets and the directories that the owner of a ``file:`` database holds."""
-    return [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
 
 
 def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
@@ -94,7 +88,7 @@ def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
 
 def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
     """Those of the standard streams, of pipes that only tell of a process's end, and of what kvorum makes anew."""
-    sockets = _not_for_children()
+    sockets = [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
     for each in instances(RealLoop, Connection):
         if isinstance(each, RealLoop):
             sockets += [vars(each)["_ssock"], vars(each)["_csock"]]

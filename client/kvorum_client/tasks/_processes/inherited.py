@@ -28,6 +28,8 @@ SETTLE_S: Final = 0.2
 """A thread that was joined takes a moment to vanish."""
 _FILES: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 _CONTAINERS: Final = (dict, list, tuple, set, CellType, SimpleNamespace)
+_LOCKS: Final = "multiprocessing.synchronize"
+"""Also the module of `multiprocessing.Event` and `multiprocessing.Barrier`, which hold locks."""
 
 
 def lost_threads() -> list[str]:
@@ -63,12 +65,12 @@ def has_process_lock(tasks: list[Any]) -> bool:
     """Whether the program's tasks or modules hold a lock or a value of `multiprocessing`. Only forks share these."""
     own = _own_modules({str(getattr(each, "__module__", "")).partition(".")[0] for each in tasks})
     left, seen = [*tasks, *own.values()], set[int]()
-    while left and "multiprocessing.synchronize" in sys.modules:
+    while left and _LOCKS in sys.modules:
         kind = type(each := left.pop())
         home = str(getattr(each if issubclass(kind, type | FunctionType) else kind, "__module__", ""))
         if home.startswith("multiprocessing.") and hasattr(each, "acquire"):
             return True
-        if id(each) not in seen and (home in own or issubclass(kind, _CONTAINERS)):
+        if id(each) not in seen and (home in own or home == _LOCKS or issubclass(kind, _CONTAINERS)):
             seen.add(id(each))
             left += filter(gc.is_tracked, gc.get_referents(each))
     return False
