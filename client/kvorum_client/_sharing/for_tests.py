@@ -27,7 +27,6 @@ def in_memory() -> Iterator[None]:
             for each in (whole, *(shared_database(url) for url in open_urls() if text_of(url).startswith("memory:"))):
                 Bridge(each).run(_empty(each.db.client))
             _forget_versions()
-            Bridge(whole).thread.loop.call_soon_threadsafe(_forget_versions)  # see `OwnedClient.lend`
             Bridge(whole).call(isolation.refresh_mirrors())
     with contextlib.nullcontext() if isolation.is_on else _exchanged():
         yield
@@ -36,7 +35,8 @@ def in_memory() -> Iterator[None]:
 def _forget_versions() -> None:
     """No read with ``max_age`` may show the test before."""
     for client in [*owned.clients]:
-        client.caller.news += 1
+        for each in (client, *owned.lent.get(client, {}).values()):
+            each.caller.news += 1
 
 
 async def _empty(client: KvorumClient) -> None:

@@ -10,7 +10,7 @@ from contextvars import copy_context
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client._jobs import job_clock
-from kvorum_client.database import AsyncDatabase
+from kvorum_client.database import AsyncDatabase, isolation
 from kvorum_client.database.opening import owned
 from kvorum_client.tasks._attempt.running import arun_job, run_job
 from kvorum_client.tasks._logging.failures import log_failure
@@ -56,7 +56,7 @@ class EagerWorker:
             delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
             most: The number of attempts after which RuntimeError is raised, in case a task enqueues itself forever.
         """
-        for client in {*owned.clients} - {*owned.blocking_clients}:  # a test client's views have another loop
+        for client in _async_clients():
             client.lend(Bridge(app.db).thread.loop)
         return self._context.copy().run(self._process, app, most, delayed=delayed)
 
@@ -93,6 +93,9 @@ class EagerWorker:
                 async with app.hooks.loop():
                     return await self._arun(app, most, delayed=delayed)
 
+        if isolation.is_on:  # the test's own `close` must still reach a real database
+            for client in _async_clients():
+                client.lend(asyncio.get_running_loop())
         return await asyncio.create_task(process(), context=self._context.copy())
 
     async def _arun(self, app: Tasks, most: int, *, delayed: bool) -> list[JobInfo]:
@@ -136,6 +139,11 @@ class EagerWorker:
             pass
         found = await app.connection.db.client.run(claim)
         return None if found is None else found[0]._replace(version=found[1].committed_version or 0)
+
+
+def _async_clients() -> set[owned.OwnedClient]:
+    """The clients that a test client's views may use, on another event loop than the jobs."""
+    return {*owned.clients} - {*owned.blocking_clients}
 
 
 async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[Record]]:

@@ -116,6 +116,16 @@ def test_jobs_share_an_async_database_with_a_busy_loop(kvorum_tasks, turn):
         assert asyncio.run(serve()) == calls + 5
     assert {job.info().state for job in jobs} == {"done"}
 
+@pytest.mark.parametrize("first", ["views", "jobs"])
+def test_an_async_test_runs_jobs_beside_the_loop_of_a_test_client(kvorum_tasks, first):
+    with asyncio.Runner() as views, asyncio.Runner() as test:
+        assert first == "jobs" or views.run(shared.ping())
+        count.enqueue()
+        assert [job.result for job in test.run(kvorum_tasks.arun(app))] == [1]
+        count.enqueue()
+        assert [job.result for job in kvorum_tasks.run(app)] == [2]
+        assert views.run(shared.get("count")) == 2
+
 def test_a_cluster_needs_no_certificate_and_memory_stays_apart(kvorum_db):
     with kvorum.connect("kvorums://127.0.0.1:1/app?ca_file=/absent&values=bytes") as secure:
         assert type(secure.db.client).__name__ == "_SharedClient"
@@ -223,7 +233,7 @@ def run(folder, mode, tests, *options):
 
 def test_an_isolated_run_leaves_the_real_database_alone(tmp_path):
     """From the import of ``conftest.py`` on."""
-    assert "\n15 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
+    assert "\n17 passed" in (output := run(tmp_path, "isolated", ISOLATED)), output
 
 
 def test_an_eager_run_runs_each_job_at_its_enqueue(tmp_path):

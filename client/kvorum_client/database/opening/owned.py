@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 clients: Final[weakref.WeakSet[OwnedClient]] = weakref.WeakSet()
 blocking_clients: Final[weakref.WeakSet[KvorumClient]] = weakref.WeakSet()
 """The clients of `connect`, which work on the background loop alone."""
+lent: Final[weakref.WeakKeyDictionary[OwnedClient, dict[asyncio.AbstractEventLoop | None, OwnedClient]]] = (
+    weakref.WeakKeyDictionary()
+)
+"""For tests: the siblings that stand in for each client on other event loops."""
 
 
 class OwnedClient(KvorumClient):
@@ -74,14 +78,21 @@ class OwnedClient(KvorumClient):
     def lend(self, loop: asyncio.AbstractEventLoop) -> None:
         """For tests: have a sibling take all calls from this loop. Other clients pay nothing for that."""
         base, caller = type(self), vars(self)["caller"]  # no `Caller` for a ``memory:`` database in a forked child
+        if not isinstance(caller, Caller) or caller.closed or caller.loop is loop:
+            return
+        siblings = lent.setdefault(self, {})
 
         def find(client: Self, name: str) -> object:
-            is_lent = asyncio._get_running_loop() is loop  # noqa: SLF001 - documented
-            return base.__getattribute__(sibling if is_lent else client, name)
+            running = asyncio._get_running_loop()  # noqa: SLF001 - documented
+            return base.__getattribute__(siblings.get(running, client), name)
 
-        if isinstance(caller, Caller) and caller.loop is not loop and "is_lent" not in vars(base):
-            sibling = self.sibling()
-            self.__class__ = type(base.__name__, (base,), {"__getattribute__": find, "is_lent": True})
+        if not siblings:
+            siblings[loop] = self.sibling()
+            self.__class__ = type(base.__name__, (base,), {"__getattribute__": find})
+        elif loop not in siblings:
+            siblings[loop] = next(iter(siblings.values())).sibling()
+            for ended in [each for each in siblings if each and each.is_closed()]:
+                del siblings[ended]
 
     async def close(self) -> None:
         """See `KvorumClient.close`."""
