@@ -25,7 +25,8 @@ def is_consumable(kind: type) -> bool:
 
 def for_this_run(client: Any, given: Any, name: str) -> Any:
     """Return what a run of the transaction ``client`` gets for an argument. Raises if earlier runs have used it up."""
-    if not is_consumable(kind := type(given)) or callable(given) or (kept := getattr(client, "kept", None)) is None:
+    kind: type = type(given)
+    if not is_consumable(kind) or callable(given) or (kept := getattr(client, "kept", None)) is None:
         return given
     if not hasattr(kind, "__next__") and not hasattr(kind, "__anext__"):  # a file's wrapper, such as an upload
         inside = getattr(given, "__dict__", {})
@@ -35,12 +36,7 @@ def for_this_run(client: Any, given: Any, name: str) -> Any:
         tape = _Tape(given, client.scopes)
         kept[id(given)] = kept[id(tape.stand_in)] = tape
     if tape.run is not client.scopes:
-        if tape.is_spent or (tape.start is not None and given.closed):
-            msg = f"the transaction must run again, but its argument {name} is used up: pass a list instead"
-            raise RuntimeError(msg)
-        tape.run, tape.again = client.scopes, deque(tape.taken)
-        if tape.start is not None:
-            given.seek(tape.start)
+        tape.rewind(client.scopes, name)
     return tape.stand_in
 
 
@@ -59,6 +55,15 @@ class _Tape:
             is_rich = not is_cursor and any(hasattr(type(source), name) for name in _BEYOND_STAND_IN)
             self.is_spent = is_rich or isinstance(source, groupby) or not hasattr(source, "__next__")
             self.stand_in = source if self.is_spent else _Replay(self)
+
+    def rewind(self, run: object, name: str) -> None:
+        """Go back to the first item, for a new run."""
+        if self.is_spent or (self.start is not None and self.source.closed):
+            msg = f"the transaction must run again, but its argument {name} is used up: pass a list instead"
+            raise RuntimeError(msg)
+        self.run, self.again = run, deque(self.taken)
+        if self.start is not None:
+            self.source.seek(self.start)
 
     def _note_start(self) -> None:
         """A file that has nothing to read, such as a log, stays where it is."""

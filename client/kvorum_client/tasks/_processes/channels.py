@@ -59,7 +59,7 @@ def _shared() -> list[Channel]:
 
 def _opened_in_c(found: dict[int, os.stat_result]) -> dict[int, str]:
     """The paths of files without a Python object, such as SQLite's, apart from those of a ``file:`` database."""
-    own = getattr(sys.modules.get("kvorum.embedded.node"), "data_directories", set)()
+    own: set[Path] = getattr(sys.modules.get("kvorum.embedded.node"), "data_directories", set)()
     paths = {}
     for number, status in found.items():
         with contextlib.suppress(OSError):  # closed meanwhile, open only for writing, or not on Linux

@@ -64,13 +64,13 @@ def instances(*kinds: type) -> list[Any]:
 def has_process_lock(tasks: list[Any]) -> bool:
     """Whether the program's tasks or modules hold a lock or a value of `multiprocessing`. Only forks share these."""
     own = _own_modules({str(getattr(each, "__module__", "")).partition(".")[0] for each in tasks})
-    left, seen = [*tasks, *own.values()], set[int]()
+    left, seen, homes = [*tasks, *own.values()], set[int](), {*own, _LOCKS}
     while left and _LOCKS in sys.modules:
         kind = type(each := left.pop())
         home = str(getattr(each if issubclass(kind, type | FunctionType) else kind, "__module__", ""))
         if home.startswith("multiprocessing.") and hasattr(each, "acquire"):
             return True
-        if id(each) not in seen and (home in own or home == _LOCKS or issubclass(kind, _CONTAINERS)):
+        if id(each) not in seen and (home in homes or issubclass(kind, _CONTAINERS)):
             seen.add(id(each))
             left += filter(gc.is_tracked, gc.get_referents(each))
     return False
