@@ -219,7 +219,7 @@ limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvoru
 ##@ Benchmarks; each takes OPTIONS=--help, and e2e/bench/README.md has their methods
 
 BENCHMARKS := programs features failover sick fleet false-alarms tasks celery-speed cache-speed cache-bounds sockets archive \
-	tables read-scaling prices steady restart large-store scan clear idle top against queue-soak tasks-soak celery-faults celery-soak moments
+	tables pages read-scaling prices steady restart large-store scan clear idle top against queue-soak tasks-soak celery-faults celery-soak moments
 
 # A benchmark runs in the environment that is its prerequisite. FRAMEWORKS has Redis's client without hiredis.
 $(BENCHMARKS):
@@ -239,6 +239,7 @@ cache-bounds: $(CELERY)/.ready ## overfill and flood the memory cache, and watch
 sockets: $(FRAMEWORKS)/.ready ## time a message to 1,000 websockets, beside channels-redis; needs redis-server
 archive: $(READY) ## measure what archiving costs clients, and the speed of replay
 read-scaling: $(READY) ## measure reads a second on 1, 3 and 5 nodes with equal shares of CPU; needs root
+pages: $(READY) ## time pages of keys beside the client of a commit; OPTIONS=HEAD~1
 prices: $(CELERY)/.ready ## count the work of common calls, and fail at 3 % more than is recorded
 steady: $(READY) ## measure minutes of light, paced and peak use beside etcd
 restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready

@@ -46,6 +46,7 @@ MODULES: Final = {
     "idle": "load.idle",
     "large-store": "large_store.benchmark",
     "moments": "recovery.moments",
+    "pages": "programs.pages",
     "prices": "prices.benchmark",
     "programs": "programs.benchmark",
     "queue-soak": "tasks.queue_soak",
