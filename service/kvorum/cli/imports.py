@@ -69,14 +69,14 @@ def import_keys(
     persist: Annotated[bool, typer.Option("--persist", help="Write all keys without a TTL.")] = False,
 ) -> None:
     """
-    Write the keys of an export into a subspace. An interrupted import can be repeated.
+    Write the keys of an export into a subspace.
 
     The import checks the whole file before it writes, also against the target's limits. An error names the bad line.
     Standard input and pipes are written as they are read, and can't have --replace.
 
     The import refuses a target above the subspace that was exported, and values that the URL's codec cannot read. With
     --replace, it also refuses a file without keys, and data that would exceed the target's quota. Without it, the
-    import refuses to write into a table that the target has already.
+    import refuses to write into a table that the target has already, also when you repeat an interrupted import.
     """
     if subspace not in {"", HERE}:
         _must_be_names(subspace)
