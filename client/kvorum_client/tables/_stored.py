@@ -175,6 +175,8 @@ class Place:
         found = _decode(self.name, stored)
         if found.key != self.key_field:
             msg = f"the key of the table {self.name!r} is the field {found.key!r}, not {self.key_field!r}"
+            if found.key.startswith("("):  # the notice of an import
+                msg = f"the table {self.name!r} is incomplete: {found.key[1:].partition(')')[0]}"
             raise InvalidRequestError(msg)
         if reading is not None and not found.indexes.get(reading.name, reading).filled:
             msg = f"the index of {self.name!r} on {', '.join(reading.fields)} is not filled: call the table's prepare"

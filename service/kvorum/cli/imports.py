@@ -238,7 +238,7 @@ class Import:
             fail(f"{self._name}: {problem}; {self._cleared}{self._written:,} keys were imported")
         except SystemExit:
             if self._written or self._cleared:
-                note(f"{self._cleared}{self._written:,} keys were imported; the import can be repeated")
+                note(f"{self._cleared}{self._written:,} keys were imported; repeat that, for tables with --replace")
             raise
         if self._unknown:
             note(f'{self._unknown:,} keys with "ttl":null stay for ever; they may have had a lease or a time to live')
