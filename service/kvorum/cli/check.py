@@ -24,15 +24,17 @@ from kvorum.security.access import CHECK_PREFIX
 from kvorum.status import access as access_rules
 from kvorum.status import placement as placement_rules
 from kvorum.status.problems import diagnose
+from kvorum.status.quorum import of_absent_pods
 from kvorum.status.soundness import of_differences
 from kvorum.status.survey import Survey
-from kvorum_client import KvorumClient, KvorumError, UnavailableError
+from kvorum_client import KvorumClient, KvorumError, PermissionDeniedError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from kvorum.cli.nodes import Node
     from kvorum.status.page import Page, Placement
+    from kvorum.status.survey import Problem
     from kvorum_client import Member, NodeStatus
 
 PAUSE_S: Final = 0.25
@@ -40,7 +42,7 @@ REACH_S: Final = 5.0
 """A voter that does not answer for this long counts as down; the check goes on with the others."""
 
 LEARNERS_S: Final = 10.0
-"""How long the check waits for learners to become voters, as they do soon after a restore."""
+"""How long the check waits for new nodes to become voters, as they do soon after a restore or a scale-up."""
 
 LINEARIZABLE: Final = "read_index"
 
@@ -79,8 +81,9 @@ def _as_json(report: Report) -> dict[str, object]:
     }
 
 
-def _verdict(reports: list[Report], failed: int, flaws: list[str]) -> str:
-    verdict = f"NOT GOOD, {failed} failed" if failed else "NOT GOOD, see access" if flaws else "good"
+def _verdict(reports: list[Report], failed: int, flaws: list[str], absent: list[Problem]) -> str:
+    fault = f"{failed} failed" if failed else "see access" if flaws else "pods are missing" if absent else ""
+    verdict = f"NOT GOOD, {fault}" if fault else "good"
     return f"{verdict}: {sum(report.member.voter for report in reports)} voters of {len(reports)} members checked"
 
 
@@ -92,9 +95,9 @@ async def _why_no_leader(target: Target, nodes: list[Node]) -> str:
     return "\n".join([without_leader(nodes) + problem, *map(str, found)])
 
 
-async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
+async def find_view(asked: Asked, timeout_s: float) -> tuple[NodeStatus, bool]:
     """
-    The id and the members of the cluster, from a node that knows a leader.
+    The id and the members of the cluster, from a node that knows a leader, and whether further voters are to come.
 
     Raises:
         KvorumError: No node knew a leader in time, or the nodes belong to different clusters.
@@ -105,9 +108,10 @@ async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
         nodes = await asked.find_nodes()
         view = newest_view(node.answer for node in nodes)
         if view is not None and view.leader_id is not None:
-            must_be_one_cluster(await read_pages(nodes))
+            must_be_one_cluster(pages := await read_pages(nodes))
             must_be_one_cluster({node.endpoint: {"cluster_id": node.cluster_id} for node in nodes})
-            return view
+            has_learners = not all(member.voter for member in view.members)
+            return view, has_learners or any(of_absent_pods(Survey(pages.values())))
         reason = without_leader(nodes)
         if time.monotonic() >= deadline:
             raise UnavailableError(await _why_no_leader(asked.target, nodes))
@@ -160,6 +164,8 @@ class Check:
         begun = time.monotonic()
         try:
             await writer.set(key, value, timeout_s=self._left_s)
+        except PermissionDeniedError:
+            raise  # the caller's lack of rights is no verdict on the cluster
         except KvorumError as problem:
             report.problems.append(f"cannot write: {problem}")
             return
@@ -192,15 +198,15 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     One report for each member, ordered by node id.
 
     Raises:
-        KvorumError: As `find_view`.
+        KvorumError: As `find_view`, or the caller may not write.
     """
     deadline = time.monotonic() + min(LEARNERS_S, timeout_s)
-    view = await find_view(asked, timeout_s)
-    if not all(member.voter for member in view.members):
-        say_waiting("some members do not vote yet")
-    while not all(member.voter for member in view.members) and time.monotonic() < deadline:
+    view, grows = await find_view(asked, timeout_s)
+    if grows:
+        say_waiting("some nodes do not vote yet")
+    while grows and time.monotonic() < deadline:
         await asyncio.sleep(PAUSE_S)
-        view = await find_view(asked, timeout_s)
+        view, grows = await find_view(asked, timeout_s)
     async with AsyncExitStack() as open_clients:
         clients = {
             member.node_id: await open_clients.enter_async_context(
@@ -281,15 +287,18 @@ async def check(
     outsiders = _name_outsiders(nodes, pages, reports)
     _note_differences(reports, pages)
     bad = [report for report in reports if report.problems]
+    absent = list(of_absent_pods(Survey(pages.values())))
+    is_good = not any((bad, flaws, absent))
     placement = _placement(pages, len(reports))
     if target.json:
         more: dict[str, object] = {"access": {"closed": closed, "problems": flaws}} if access else {}
         more |= {"placement": placement} if placement else {}
-        print_json({"ok": not bad and not flaws, "nodes": list(map(_as_json, reports)), **more, **outsiders})
+        more |= {"problems": [problem.text for problem in absent]} if absent else {}
+        print_json({"ok": is_good, "nodes": list(map(_as_json, reports)), **more, **outsiders})
     else:
         lines = [*map(Report.line, reports), *access_rules.describe_access(closed=closed)]
         lines += map("access: {}".format, flaws)
         risks = placement_rules.problems(Survey(pages.values()))
-        print(*lines, *placement_rules.describe_placement(placement), *risks, sep="\n")
-        print(_verdict(reports, len(bad), flaws))
-    return ExitCode.FAILED if bad or flaws else ExitCode.DONE
+        print(*lines, *placement_rules.describe_placement(placement), *risks, *absent, sep="\n")
+        print(_verdict(reports, len(bad), flaws, absent))
+    return ExitCode.DONE if is_good else ExitCode.FAILED

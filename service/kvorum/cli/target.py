@@ -197,7 +197,8 @@ def _tls_without_url(context: typer.Context) -> Tls | None:
 def _asks_own_node(context: typer.Context) -> bool:
     """On its client port. Commands of the HTTP port need no certificate, and so work after it has expired."""
     is_default = _source(context, "endpoints").startswith("DEFAULT")
-    return is_default and "http_endpoints" not in context.params and not _tls_flag(context.find_root().params)
+    uses_keys = "http_endpoints" not in context.params or context.command.name == "check"
+    return is_default and uses_keys and not _tls_flag(context.find_root().params)
 
 
 def _with_certificate_of_pod(tls: Tls) -> Tls:

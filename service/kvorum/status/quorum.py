@@ -23,6 +23,7 @@ def problems(survey: Survey) -> Iterator[Problem]:
         return
     yield from _of_scaling(survey)
     yield from _of_votes(survey)
+    yield from of_absent_pods(survey)
     releases = sorted({page["version"] for page in survey.pages if "version" in page}, key=_release_order)
     if len(releases) > 1:
         text = f"the nodes run different releases: {', '.join(releases)}"
@@ -85,6 +86,16 @@ def _of_scaling(survey: Survey) -> Iterator[Problem]:
     else:
         return
     yield Problem(level, "KvorumScaleBlocked", text, _undo_scaling(survey), event="ScalingBlocked")
+
+
+def of_absent_pods(survey: Survey) -> Iterator[Problem]:
+    """The pods that the StatefulSet wants, and that are no members. Only the leader's reason has their ordinals."""
+    part, site = survey.best.get("kubernetes", {}), survey.site
+    if part.get("state") == "growing":
+        pods = [site.pod(int(ordinal)) for ordinal in re.findall(r"\d+", part["reason"])]
+        text = f"the cluster still waits for {', '.join(pods)} to join"
+        way_out = f"if that lasts, run `{site.kubectl('describe', 'pod', *pods)}`. Remove the cause, or scale back"
+        yield Problem(WARNING, "KvorumMembershipDrift", text, way_out)
 
 
 def _undo_scaling(survey: Survey) -> str:

@@ -1,16 +1,18 @@
 """Advised commands run as they are printed, on closed clusters and without a token."""
 
 import asyncio
+import json
 import os
 import re
 import subprocess
 import sys
+from itertools import repeat
 from pathlib import Path
 
 import pytest
 from typer.testing import CliRunner
 
-from kvorum.cli import target
+from kvorum.cli import check, target
 from kvorum.cli.commands import app
 from kvorum.status.advice import Site
 from tests.process.console_page import command, started
@@ -19,6 +21,7 @@ from tests.support.damage import OFTEN, fill, is_damaged, outvote
 from tests.support.harness import administer, kvorum
 from tests.support.waiting import eventually
 from tests.unit.status.advised import REFUSED, for_a_pod
+from tests.unit.status.pages import CASES
 
 
 async def shell(line, folder, **variables):
@@ -62,6 +65,48 @@ async def test_invalid_token_makes_no_administrator_in_a_pod(pod, tmp_path):
     assert "UNAUTHENTICATED" in (await get(KVORUM_TOKEN_FILE=str(file))).stderr
     assert "UNAUTHENTICATED" in (await get("--url", url, KVORUM_TOKEN=file.read_text())).stderr
     assert "UNAUTHENTICATED" in (await get("--url", f"{url}&token_file={file}")).stderr
+
+
+async def check_in_pod(node, *options):
+    words = ["check", *options]
+    return await asyncio.to_thread(CliRunner().invoke, app, words, default_map=_defaults(words, node))
+
+
+@pytest.mark.slow
+async def test_check_in_a_pod_shows_its_certificate_and_gives_no_verdict_without_one(pod, tmp_path, monkeypatch):
+    node, _ = pod
+    checked = await check_in_pod(node)
+    assert (checked.exit_code, checked.stdout.splitlines()[-1]) == (0, "good: 1 voters of 1 members checked")
+
+    monkeypatch.setattr(target, "POD_FILES", tmp_path / "none")
+    refused = await check_in_pod(node)
+    assert (refused.exit_code, refused.stdout) == (1, "")
+    assert "UNAUTHENTICATED" in refused.stderr
+
+
+@pytest.mark.slow
+async def test_check_waits_for_wanted_pods_and_fails_without_them(pod, monkeypatch):
+    """The node's page gets the part of a leader on Kubernetes."""
+    node, _ = pod
+    read_pages, (leader,) = check.read_pages, CASES["MembershipDrift"]
+
+    async def growing(nodes):
+        part = next(parts, {})
+        return {key: page | {"kubernetes": part} for key, page in (await read_pages(nodes)).items()}
+
+    monkeypatch.setattr(check, "read_pages", growing)
+    monkeypatch.setattr(check, "LEARNERS_S", 600)
+    parts = repeat(leader["kubernetes"], 3)
+    assert (await check_in_pod(node, "--timeout=600")).exit_code == 0
+
+    parts = repeat(leader["kubernetes"])
+    monkeypatch.setattr(check, "LEARNERS_S", 0.1)
+    shown, document = await check_in_pod(node), json.loads((await check_in_pod(node, "-o", "json")).stdout)
+
+    assert shown.exit_code == 1
+    assert "describe pod kv-3 kv-4" in shown.stdout
+    assert "NOT GOOD, pods are missing" in shown.stdout
+    assert (document["ok"], document["problems"]) == (False, ["the cluster still waits for kv-3, kv-4 to join"])
 
 
 @pytest.mark.slow

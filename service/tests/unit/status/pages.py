@@ -51,6 +51,7 @@ CASES = {
     "NodeNotReady": [page(), page(1, checks=CHECKS | {"caught_up": False})],
     "VersionSkew": [page(), page(1, version="0.9.0")],
     "ScaleBlocked": [page(kubernetes=POD | {"state": "blocked", "reason": "why", "surplus_members": [1, 2]})],
+    "MembershipDrift": [page(kubernetes=POD | {"state": "growing", "reason": "node 3, 4 has not joined yet"})],
     "NoFaultTolerance LearnerStuck": [page(members=seats({}, {"voter": False}))],
     "RpcErrors": [page(recent_calls=(100, 0)), page(1, recent_calls=(100, 30))],
     "NodeSick": [page(members=seats({}, {"sickness": "cpu"}))],

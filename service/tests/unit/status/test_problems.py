@@ -15,7 +15,6 @@ NEED_A_TIME_SERIES = {
     "a rate or a quantile": "FailedProposals Overloaded RpcSlow ConflictRateHigh HighFsync SlowApply PeerSlow "
     "EventLoopStalled",
     "a count of events": "HighLeaderChanges Flapping SnapshotFailing",
-    "only its duration tells it from a usual scaling": "MembershipDrift",
     "the series of the queues": "QueueWithoutWorkers QueueJobsOld QueueDeadLetters ScheduleLate QueueMetricsOmitted",
     "a series of the chart or of Kubernetes": "BackupTooOld ProofFailed ProofOverdue",
 }
