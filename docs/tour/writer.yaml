@@ -42,4 +42,4 @@ spec:
       projected:
         sources:
           - serviceAccountToken: {audience: kvorum, path: token}
-          - secret: {name: kvorum-tls, items: [{key: ca.crt, path: ca.crt}]}
+          - configMap: {name: kvorum-kvorum-tour-ca, items: [{key: ca.crt, path: ca.crt}]}

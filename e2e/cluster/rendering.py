@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import functools
 import json
+import re
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -40,7 +41,13 @@ def render(*values: str, **options: Any) -> list[dict[str, Any]]:
 
 def objects(*values: str) -> dict[tuple[str, str], dict[str, Any]]:
     """The objects by kind and name."""
-    return {(each["kind"], each["metadata"]["name"]): each for each in render(*values)}
+    return {(each["kind"], plain_name(each)): each for each in render(*values)}
+
+
+def plain_name(made: dict[str, Any]) -> str:
+    """An object's name, without the hash that the Job of a hook has at an installation."""
+    is_hook = "helm.sh/hook" in made["metadata"].get("annotations", {})
+    return re.sub("-[0-9a-f]{6}$", "", made["metadata"]["name"]) if is_hook else made["metadata"]["name"]
 
 
 def notes(*values: str, **options: Any) -> str:

@@ -52,13 +52,15 @@ def accepted(release: Release, objects: list[dict]) -> list[dict]:
 def hook_refusal(release: Release, *values: str) -> str | None:
     """Run the hook as Argo CD does before a sync."""
     objects = rendered(release, "--set", ",".join(["closed=false", *values]))
-    release.kubectl("delete", "job", HOOK, "--ignore-not-found", "--cascade=foreground")
-    release.kubectl.apply(*(each for each in objects if each["metadata"]["name"] == HOOK))
+    hook = [each for each in objects if each["metadata"]["name"].startswith(HOOK)]
+    (job,) = (each["metadata"]["name"] for each in hook if each["kind"] == "Job")
+    release.kubectl("delete", "job", job, "--ignore-not-found", "--cascade=foreground")
+    release.kubectl.apply(*hook)
 
     def outcome() -> str | None:
-        status = release.kubectl.get("job", HOOK)["status"]
+        status = release.kubectl.get("job", job)["status"]
         if status.get("failed"):
-            return release.kubectl("logs", f"job/{HOOK}")
+            return release.kubectl("logs", f"job/{job}")
         return None if status.get("succeeded") else not_yet(str(status))
 
     return wait_until(outcome, "the hook ends", 120)

@@ -37,14 +37,8 @@ access:
       serviceAccounts: [shop/web]
       grants: [{rights: [read, write], subspace: shop}]
 
-# The ServiceAccounts of both users. Leave out the last two objects if they exist, or if your program's chart makes them.
+# The administrator's ServiceAccount. The namespace shop must exist: it belongs to your program, as does the account web.
 extraObjects:
   - apiVersion: v1
     kind: ServiceAccount
     metadata: {name: ops, namespace: "{{ .Release.Namespace }}"}
-  - apiVersion: v1
-    kind: Namespace
-    metadata: {name: shop, annotations: {helm.sh/resource-policy: keep}}
-  - apiVersion: v1
-    kind: ServiceAccount
-    metadata: {name: web, namespace: shop, annotations: {helm.sh/resource-policy: keep}}

@@ -12,7 +12,7 @@ commonAnnotations: {}
 clusterDomain: cluster.local
 
 image:
-  # -- Registry of the image; empty: the default registry of the nodes.
+  # -- Registry of the image; empty: the host in image.repository, or else global.imageRegistry.
   registry: ""
   # -- Name of the image. Nothing is published yet: build it with the Dockerfile of this repository.
   repository: kvorum
@@ -22,7 +22,7 @@ image:
   digest: ""
   # -- Never, IfNotPresent or Always.
   pullPolicy: IfNotPresent
-  # -- Names of Secrets with the registry's credentials, as in - name: my-secret.
+  # -- Names of Secrets with the registry's credentials, as in - name: my-secret; global.imagePullSecrets are added.
   pullSecrets: []
 
 # -- Number of pods. Use an odd number. null: an installation gets 3 pods, and an upgrade keeps the pods that run.

@@ -9,7 +9,6 @@ import tomllib
 import pytest
 import yaml
 
-from cluster.release import CHART
 from cluster.rendering import needs_helm, notes, refusal, render
 from kvorum.cli.target import POD_FILES
 from kvorum.security.accounts import Grant, hash_of
@@ -20,6 +19,7 @@ pytestmark = needs_helm
 
 SHOP = {"serviceAccounts": ["shop/web", "123/job"], "grants": [{"rights": ["read"], "subspace": "shop/eu"}]}
 BLOG = {"tokenSecrets": [{"name": "blog"}], "grants": [{"rights": ["read"], "subspace": "/blog/"}]}
+OPS = {"serviceAccounts": ["ops"], "grants": [{"rights": ["admin"]}]}
 
 
 def objects(values):
@@ -102,17 +102,19 @@ def test_certificate_of_the_pods_is_an_administrators_only_with_a_ca_of_their_ow
     ] * administer
 
 
-def test_values_for_production_make_all_that_their_users_need():
-    """Helm's notes find nothing to warn of."""
-    text = (CHART / "values-production.yaml").read_text()
-    made = render(file=text)
-    accounts = {
-        (each["metadata"]["namespace"], each["metadata"]["name"]) for each in made if each["kind"] == "ServiceAccount"
-    }
-
-    assert accounts > {("data", "ops"), ("shop", "web")}
-    assert {each["kind"] for each in made} > {"Namespace", "ServiceMonitor", "PrometheusRule", "Deployment"}
-    assert "WARNING" not in notes(file=text)
+@pytest.mark.parametrize(
+    ("users", "account", "path"),
+    [
+        ({"a": OPS, "z": BLOG | {"serviceAccounts": ["blog/site"]}}, "site", "blog"),
+        ({"a": OPS | {"grants": BLOG["grants"] + OPS["grants"]}, "shop": SHOP}, "web", "shop/eu"),
+        ({"a": OPS | {"grants": [{"rights": ["backup"]}]}}, "web", "shop"),
+        ({"a": OPS | {"grants": [{"rights": ["read"], "prefix": "a"}]}, "shop": SHOP}, "web", "shop/eu"),
+        ({"a": OPS}, "web", "shop"),
+    ],
+)
+def test_pod_in_the_notes_is_one_programs_and_never_an_administrators(users, account, path):
+    text = notes(file=yaml.dump({"access": {"users": users}}))
+    assert re.findall(r"serviceAccountName: (\w+).*?:9090/(\S+)\?", text, re.DOTALL) == [(account, path)]
 
 
 @pytest.mark.parametrize(

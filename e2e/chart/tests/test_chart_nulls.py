@@ -74,7 +74,8 @@ def test_parent_chart_may_set_null(tmp_path):
     (tmp_path / "Chart.yaml").write_text("{apiVersion: v2, name: shop, version: 1.0.0}")
     values = nulls(DEFAULTS, 1)
 
-    below = render(chart=tmp_path, file=json.dumps({"kvorum": values}))
-    alone = render(file=json.dumps(values))
+    unhashed = ("--is-upgrade",)  # the hash in a hook's name covers its messages
+    below = render(chart=tmp_path, file=json.dumps({"kvorum": values}), flags=unhashed)
+    alone = render(file=json.dumps(values), flags=unhashed)
 
     assert [each["metadata"] for each in below] == [each["metadata"] for each in alone]

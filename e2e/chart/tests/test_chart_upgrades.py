@@ -20,7 +20,7 @@ import yaml
 from cluster.commands import CommandError, run
 from cluster.earlier import unpack
 from cluster.release import CHART, ROOT
-from cluster.rendering import needs_helm, notes, one_worker, render
+from cluster.rendering import needs_helm, notes, one_worker, plain_name, render
 from kvorum.core.cluster_version import NEWEST
 from tests.support import markdown
 
@@ -236,7 +236,7 @@ def test_chart_keeps_the_running_tls_step(step, value, tmp_path):
 def test_hook_makes_a_ca_only_for_pods_without_tls(step, is_in_use, tmp_path):
     """Beside pods with certificates, a missing CA is a lost one."""
     objects = render("tls.peers=accept", chart=Running(step=step).chart(tmp_path))
-    (job,) = (each["spec"] for each in of("Job", objects) if each["metadata"]["name"] == "kvorum-certificates-now")
+    (job,) = (each["spec"] for each in of("Job", objects) if plain_name(each) == "kvorum-certificates-now")
     pod = job["template"]["spec"]
 
     assert {"name": "CA_IN_USE", "value": is_in_use} in pod["containers"][0]["env"]
@@ -493,9 +493,10 @@ def test_chart_works_below_a_parent(tmp_path):
     parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
     (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
 
-    below = render("kvorum.enabled=true", "global.a=b", "kvorum.replicaCount=null", chart=tmp_path)
+    unhashed = ("--is-upgrade",)  # the hash in a hook's name covers its messages
+    below = render("kvorum.enabled=true", "global.a=b", "kvorum.replicaCount=null", chart=tmp_path, flags=unhashed)
 
-    alone, versions = re.subn(r"CHART --version [0-9]\S+", "CHART", str(render()))
+    alone, versions = re.subn(r"CHART --version [0-9]\S+", "CHART", str(render(flags=unhashed)))
     assert versions
     assert str(below) == alone.replace("--set ", "--set kvorum.")
     assert render("kvorum.enabled=false", chart=tmp_path) == []

@@ -12,6 +12,14 @@ replaces values.yaml by that of the installed chart. Both come from fallback-val
 {{- end -}}
 {{- include "kvorum.dropNulls" (omit .Values "global") -}}
 {{- include "kvorum.fill" (list .Values $fallbacks) -}}
+{{- /* A drill has the values of production, but takes no backups that it could prove. */ -}}
+{{- if and .Values.restore.from (not (include "kvorum.backup.enabled" .)) -}}
+{{- $_ := set .Values.backup.prove "schedule" "" -}}
+{{- end -}}
+{{- range (.Values.global).imagePullSecrets -}}
+{{- $secret := ternary (dict "name" .) . (kindIs "string" .) -}}
+{{- $_ := set $.Values.image "pullSecrets" (append ($.Values.image.pullSecrets | default list) $secret | uniq) -}}
+{{- end -}}
 {{- include "kvorum.keepTlsStep" . -}}
 {{- include "kvorum.scaling.plan" . -}}
 {{- end -}}

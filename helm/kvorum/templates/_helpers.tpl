@@ -33,9 +33,10 @@ user's tag, and --reuse-values would carry it into the next release.
 {{- $image := .Values.image -}}
 {{- $published := index (.Chart.Annotations | default dict) "kvorum.io/image" | default "" -}}
 {{- $name := $image.repository | default (regexReplaceAll ":[^:]*@.*" $published "") | default "kvorum" -}}
-{{- if $image.registry -}}
+{{- $namesHost := regexMatch "^([^/]*[.:][^/]*|localhost)/" ($image.repository | default "") -}}
+{{- with $image.registry | default (ternary "" (.Values.global).imageRegistry $namesHost) -}}
 {{- $path := hasPrefix (printf "%s:" $name) $published | ternary (regexReplaceAll "^[^/]*/" $name "") $name -}}
-{{- $name = printf "%s/%s" $image.registry $path -}}
+{{- $name = printf "%s/%s" (trimSuffix "/" .) $path -}}
 {{- end -}}
 {{- $tagged := printf "%s:%s" $name ($image.tag | default .Chart.AppVersion) -}}
 {{- if $image.digest -}}

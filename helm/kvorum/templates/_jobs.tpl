@@ -8,6 +8,16 @@
 {{ $name }}-{{ $suffix }}
 {{- end -}}
 
+{{/*
+The name of a hook's Job: (list $ SUFFIX SPEC). A Job cannot be changed, and kubectl apply does not replace hooks as Helm
+does. So another spec gets another name wherever the chart is rendered as an installation, as by helm template.
+*/}}
+{{- define "kvorum.hookName" -}}
+{{- $root := index . 0 -}}
+{{- $hash := ternary (printf "-%s" (index . 2 | sha256sum | trunc 6)) "" $root.Release.IsInstall -}}
+{{- include "kvorum.jobName" (list $root (print (index . 1) $hash)) -}}
+{{- end -}}
+
 {{/* Labels and annotations of a job's pod: (list $ COMPONENT). */}}
 {{- define "kvorum.jobPodMetadata" -}}
 {{- $root := index . 0 -}}

@@ -115,30 +115,37 @@ key_sources: {{ toJson . }}
       {{- end }}
 {{- end -}}
 
-{{/* The subspace in the URLs of NOTES: the first that is declared. Users with ServiceAccounts come first. */}}
-{{- define "kvorum.access.subspace" -}}
-{{- $ofPods := "" -}}
+{{/*
+The account and the subspace of the program in NOTES, both of one user. Never an administrator: people copy that pod.
+Users with a subspace come first. Without a program, the subspace is any that is declared.
+*/}}
+{{- define "kvorum.access.program" -}}
+{{- $withSubspace := list -}}
+{{- $others := list -}}
 {{- $ofAnybody := "" -}}
-{{- range $user := .Values.access.users -}}
-{{- range ($user | default dict).grants -}}
-{{- $ofAnybody = $ofAnybody | default .subspace -}}
-{{- if $user.serviceAccounts }}{{ $ofPods = $ofPods | default .subspace }}{{ end -}}
+{{- range $user := include "kvorum.access.users" . | fromYaml -}}
+{{- $rights := list -}}
+{{- $subspace := "" -}}
+{{- range $user.grants -}}
+{{- $rights = concat $rights .rights -}}
+{{- $subspace = $subspace | default .subspace | default "" | trimAll "/" -}}
+{{- end -}}
+{{- $ofAnybody = $ofAnybody | default $subspace -}}
+{{- if and $user.serviceAccounts (not (has "admin" $rights)) (not (has "backup" $rights)) -}}
+{{- $program := dict "account" (first $user.serviceAccounts) "subspace" ($subspace | default "shop") -}}
+{{- if $subspace }}{{ $withSubspace = append $withSubspace $program }}{{ else }}{{ $others = append $others $program }}{{ end -}}
 {{- end -}}
 {{- end -}}
-{{- coalesce $ofPods $ofAnybody "shop" | trimAll "/" -}}
+{{- concat $withSubspace $others | first | default (dict "account" "" "subspace" ($ofAnybody | default "shop")) | toJson -}}
 {{- end -}}
 
 {{/* What NOTES say about access. */}}
 {{- define "kvorum.access.notes" -}}
 {{- $name := include "kvorum.fullname" . -}}
 {{- $exec := printf "kubectl -n %s exec %s-%d -c kvorum -- kvorum" .Release.Namespace $name (int .Values.firstOrdinal) -}}
-{{- $account := "" -}}
-{{- range $user := .Values.access.users -}}
-{{- if and (not $account) ($user | default dict).serviceAccounts -}}
-{{- $account = include "kvorum.access.account" (list $ (first $user.serviceAccounts)) -}}
-{{- end -}}
-{{- end -}}
-{{- $subspace := ternary "shop" (include "kvorum.access.subspace" .) (empty $account) -}}
+{{- $program := include "kvorum.access.program" . | fromJson -}}
+{{- $account := $program.account -}}
+{{- $subspace := ternary "shop" $program.subspace (empty $account) -}}
 {{- if .Values.access.closeExisting -}}
 The cluster refuses everybody who was given no rights. If it was open, it closes once all of access.users are applied.
 {{- else if .Values.closed -}}

@@ -42,14 +42,18 @@ subjects:
   - kind: ServiceAccount
     name: {{ $this }}
     namespace: {{ $.Release.Namespace | quote }}
+{{- $spec := include "kvorum.certificatesJob" (list $ $this (or $podsHaveTls (not $now))) }}
+{{- $job := ternary (include "kvorum.hookName" (list $ "certificates-now" $spec)) $this $now }}
 ---
 apiVersion: batch/v1
 kind: {{ ternary "Job" "CronJob" $now }}
 metadata:
-  {{- include "kvorum.metadata" (list $ $this $component (ternary (merge (dict "helm.sh/hook-output-log-policy" "hook-failed") $hook) dict $now) "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list $ $job $component (ternary (merge (dict "helm.sh/hook-output-log-policy" "hook-failed") $hook) dict $now) "") | nindent 2 }}
 spec:
   {{- if $now }}
-  {{- include "kvorum.certificatesJob" (list $ $this $podsHaveTls) | nindent 2 }}
+  # Helm leaves a failed hook behind, and kubectl apply every hook.
+  ttlSecondsAfterFinished: 3600
+  {{- $spec | nindent 2 }}
   {{- else }}
   schedule: "23 4 * * *"
   concurrencyPolicy: Forbid
@@ -57,7 +61,7 @@ spec:
   failedJobsHistoryLimit: 1
   jobTemplate:
     spec:
-      {{- include "kvorum.certificatesJob" (list $ $this true) | nindent 6 }}
+      {{- $spec | nindent 6 }}
   {{- end }}
 {{- end }}
 {{- end }}

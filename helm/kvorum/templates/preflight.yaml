@@ -87,50 +87,62 @@ subjects:
     name: {{ $name }}
     namespace: {{ .Release.Namespace | quote }}
 {{- end }}
+{{- $spec := include "kvorum.preflight.job" (list . $name $component $ownRole $wanted) }}
+{{- $job := ternary $name (include "kvorum.hookName" (list . "pull-image-and-check" $spec)) $rollback }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "kvorum.metadata" (list . $name $labels (merge (dict "helm.sh/hook-weight" "-15" "helm.sh/hook-output-log-policy" "hook-failed") $hook) "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . $job $labels (merge (dict "helm.sh/hook-weight" "-15" "helm.sh/hook-output-log-policy" "hook-failed") $hook) "") | nindent 2 }}
 spec:
-  backoffLimit: 0
-  activeDeadlineSeconds: 600
-  # Helm leaves a failed hook behind, also at uninstall.
-  ttlSecondsAfterFinished: 3600
-  template:
-    metadata:
-      {{- include "kvorum.jobPodMetadata" (list . $component) | nindent 6 }}
-    spec:
-      restartPolicy: Never
-      {{- if $ownRole }}
-      serviceAccountName: {{ $name | quote }}
-      {{- /* At an installation, the chart makes the servers' ServiceAccount only after this job. */}}
-      {{- else if or $rollback (not .Values.serviceAccount.create) }}
-      serviceAccountName: {{ include "kvorum.serviceAccount" . | quote }}
-      {{- end }}
-      automountServiceAccountToken: {{ $useApi }}
-      {{- include "kvorum.jobPodSpec" . | nindent 6 }}
-      containers:
-        - name: preflight
-          {{- include "kvorum.container" . | nindent 10 }}
-          command:
-            - python
-            - -Ic
-            - |
-              {{- .Files.Get "preflight.py" | nindent 14 }}
-          args:
-            - {{ toJson $wanted | quote }}
-          terminationMessagePolicy: FallbackToLogsOnError
-          resources:
-            requests: {cpu: 50m, memory: 32Mi}
-            limits: {memory: 128Mi}
-      {{- if not .Values.scaling.useApi }}
-          volumeMounts:
-            - {name: scale, mountPath: /etc/kvorum-scale, readOnly: true}
-      volumes:
-        - name: scale
-          configMap: {name: {{ include "kvorum.scale" . }}, optional: true}
-      {{- end }}
+  {{- $spec | nindent 2 }}
 {{- end }}
+{{- end }}
+{{- end }}
+
+{{- define "kvorum.preflight.job" -}}
+{{- $name := index . 1 -}}
+{{- $component := index . 2 -}}
+{{- $ownRole := index . 3 -}}
+{{- $wanted := index . 4 -}}
+{{- with index . 0 -}}
+backoffLimit: 0
+activeDeadlineSeconds: 600
+# Helm leaves a failed hook behind, also at uninstall.
+ttlSecondsAfterFinished: 3600
+template:
+  metadata:
+    {{- include "kvorum.jobPodMetadata" (list . $component) | nindent 4 }}
+  spec:
+    restartPolicy: Never
+    {{- if $ownRole }}
+    serviceAccountName: {{ $name | quote }}
+    {{- /* At an installation, the chart makes the servers' ServiceAccount only after this job. */}}
+    {{- else if or $wanted.rollback (not .Values.serviceAccount.create) }}
+    serviceAccountName: {{ include "kvorum.serviceAccount" . | quote }}
+    {{- end }}
+    automountServiceAccountToken: {{ $wanted.useApi }}
+    {{- include "kvorum.jobPodSpec" . | nindent 4 }}
+    containers:
+      - name: preflight
+        {{- include "kvorum.container" . | nindent 8 }}
+        command:
+          - python
+          - -Ic
+          - |
+            {{- .Files.Get "preflight.py" | nindent 12 }}
+        args:
+          - {{ toJson $wanted | quote }}
+        terminationMessagePolicy: FallbackToLogsOnError
+        resources:
+          requests: {cpu: 50m, memory: 32Mi}
+          limits: {memory: 128Mi}
+    {{- if not .Values.scaling.useApi }}
+        volumeMounts:
+          - {name: scale, mountPath: /etc/kvorum-scale, readOnly: true}
+    volumes:
+      - name: scale
+        configMap: {name: {{ include "kvorum.scale" . }}, optional: true}
+    {{- end }}
 {{- end }}
 {{- end }}
