@@ -268,17 +268,17 @@ async def _churn(world: World) -> bool:
         count = len(world.node_ids)
         if count <= 3 or (count < 6 and world.chance.random() < 0.5):
             node_id = world.add_node()
-            return await _until_made(world, node_id, Action.ADD)
+            return await until_made(world, node_id, Action.ADD)
         leader = world.leader()
         node_id = world.chance.choice(world.node_ids)
         if leader is not None and world.chance.random() < 0.4:
             node_id = leader.node_id
-        return await _until_made(world, node_id, Action.REMOVE)
+        return await until_made(world, node_id, Action.REMOVE)
     finally:
         world.changing = False
 
 
-async def _until_made(world: World, node_id: NodeId, action: str) -> bool:
+async def until_made(world: World, node_id: NodeId, action: str) -> bool:
     """Ask for a change until it is made: an added node must vote, a removed one ends."""
     peer = seat(node_id)
     change = Change(action, node_id, peer.client_endpoint, peer.peer_endpoint)
@@ -308,9 +308,9 @@ async def settle_members(world: World) -> None:
     """Finish every change of the members that was begun. There are no faults any more."""
     for node_id in world.node_ids:
         if node_id in world.leaving:
-            if not await _until_made(world, node_id, Action.REMOVE):
+            if not await until_made(world, node_id, Action.REMOVE):
                 world.violated(f"a healthy cluster does not let node {node_id} go")
-        elif world.members().member(node_id) is None and not await _until_made(world, node_id, Action.ADD):
+        elif world.members().member(node_id) is None and not await until_made(world, node_id, Action.ADD):
             world.violated(f"a healthy cluster does not take in node {node_id}")
 
 

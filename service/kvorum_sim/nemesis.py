@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.machine import TransferAsked
-from kvorum_sim import damage, members, rebuilds, scans, sicknesses
+from kvorum_sim import damage, members, rebuilds, scans, sicknesses, slow_voters
 from kvorum_sim.impatient import Impatient
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
@@ -375,6 +375,7 @@ KINDS: Final[dict[str, Strike]] = {
     **damage.KINDS,
     **rebuilds.KINDS,
     **scans.KINDS,
+    **slow_voters.KINDS,
 }
 
 
@@ -491,7 +492,10 @@ async def play(world: World, kind: str, times: int, gap_s: float) -> bool:
         while world.sparing:  # noqa: ASYNC110 - polls virtual time
             await asyncio.sleep(0.01)
         tries += 1
-        if await ALL_KINDS[kind](world):
+        world.strikes += 1
+        took_effect = await ALL_KINDS[kind](world)
+        world.strikes -= 1
+        if took_effect:
             done += 1
             world.faults[kind] += 1
             world.loop.trace(f"fault {kind}")

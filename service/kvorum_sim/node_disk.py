@@ -48,6 +48,8 @@ class Disk:
     """How long the store blocks the loop for each group that is applied."""
     apply_s_per_byte: float = 0.0
     """The same for each byte of the group; it gives the node a capacity."""
+    reads_slowly: bool = False
+    """While this is true, no hash for a comparison comes to its end."""
     volume: Volume = field(default_factory=Volume)
     last_rebuild_ms: int = 0
     """The date that the node has recorded."""

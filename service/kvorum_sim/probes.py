@@ -123,6 +123,8 @@ class Probe(_Frequent, _OfPrograms, _OfCache, _OfWitnesses):
     REBUILT_LEADER: Final = "rebuild: done on a node that led"
     REBUILT_STUCK: Final = "rebuild: done on a stuck node"
     REBUILT_BY_ITSELF: Final = "rebuild: done without a request"
+    REBUILT_BESIDE_SLOW: Final = "rebuild: done beside a slow voter"
+    SNAPSHOT_BESIDE_SLOW: Final = "snapshot installed beside a slow voter"
     REBUILD_FAILED: Final = "rebuild: given up"
     REBUILD_CRASHED: Final = "rebuild: ended by a crash"
     START_REFUSED: Final = "start refused because the disk is full"

@@ -8,6 +8,7 @@ all that are due run at once.
 
 from __future__ import annotations
 
+import asyncio
 import random
 from contextlib import aclosing
 from dataclasses import dataclass, replace
@@ -43,7 +44,6 @@ from kvorum_sim.small_site import SmallSite, SmallVolume
 from kvorum_sim.steps import Step
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
 
     import structlog
@@ -76,6 +76,9 @@ STOP_GRACE_S: Final = 5.0
 
 HASH_SPACING: Final = 64
 """The states of all nodes are compared at every multiple of this index."""
+
+SLOW_SLICE_S: Final = 0.2
+"""How long a slow voter takes for a slice of its hash."""
 
 SCAN_FILE_LOST: Final = 0.3
 """Share of the power failures that leave the file of the scan empty, unless it is synced."""
@@ -163,6 +166,22 @@ class _WatchedExecutor(KvStoreExecutor):
     def take_over(self, other: KvStoreExecutor) -> None:
         self._process.rebuilder.judge_switch(partial(super().take_over, other))
         self._witness.hashed(self._process, *self._process.state_hash())
+
+
+class _Hasher(StateHasher):
+    """The real hasher, which `Disk.reads_slowly` keeps from its last slice."""
+
+    def __init__(self, process: Process) -> None:
+        super().__init__(process.executor, process.consensus.applier, process.scheduler, process.request_failed)
+        self._disk = process.disk
+
+    async def slices_at(self, wanted: Index) -> AsyncGenerator[tuple[Index, str] | None]:
+        async with aclosing(super().slices_at(wanted)) as slices:
+            async for found in slices:
+                while found is not None and self._disk.reads_slowly:
+                    await asyncio.sleep(SLOW_SLICE_S)
+                    yield None
+                yield found
 
 
 def _watch_copy(process: Process) -> None:
@@ -353,8 +372,7 @@ class Process:
             first_index,
         )
         self._attach_damage()
-        hasher = StateHasher(self.executor, self.consensus.applier, self.scheduler, self.request_failed)
-        self.comparison = Comparison(self.consensus, self.cluster, dependencies, hasher)
+        self.comparison = Comparison(self.consensus, self.cluster, dependencies, _Hasher(self))
         self.site = SimulatedSite(self)
         self.rebuilder = JudgedRebuilder(self, dependencies, self.site, is_automatic=bounds.rebuild_damaged)
         _watch_manager(self, witness)

@@ -17,7 +17,7 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, damage, nemesis, rebuilds, scans, sick_nodes
+from kvorum_sim import births, damage, nemesis, rebuilds, scans, sick_nodes, slow_voters
 from kvorum_sim.applications import Applications
 from kvorum_sim.cache import story as cache_story
 from kvorum_sim.cache.programs import PAUSE_S
@@ -64,8 +64,10 @@ DAMAGE_EVERY: Final = 5
 REBUILD_PERIOD: Final = 20
 REBUILD_REMAINDERS: Final = (5, 13, 15)
 """These seeds of each period add rebuilds."""
+SLOW_VOTERS: Final = {7: slow_voters.IN_SNAPSHOT, 11: slow_voters.IN_REBUILD}
+"""These seeds of the same period add a slow voter."""
 DAMAGE_FROM: Final = 24
-"""Lower seeds have neither: seeded bugs rely on their histories."""
+"""Lower seeds have none of these: seeded bugs rely on their histories."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -115,7 +117,7 @@ class Scenario:
         """One to three kinds of fault; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
         drawn = _with_slow_nodes(seed, _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3)))))
-        drawn = _with_rebuilds(seed, _with_damage(seed, drawn))
+        drawn = _with_slow_voter(seed, _with_rebuilds(seed, _with_damage(seed, drawn)))
         programs = edge is not False and _has_programs(seed, kinds)
         edge = _has_edge(seed, kinds) if edge is None else edge
         if edge:
@@ -206,7 +208,8 @@ class Scenario:
 
 
 _DRAWN: Final = sorted(
-    nemesis.KINDS.keys() - {"store full", "slow nodes", *damage.KINDS, *rebuilds.KINDS, *scans.KINDS}
+    nemesis.KINDS.keys()
+    - {"store full", "slow nodes", *damage.KINDS, *rebuilds.KINDS, *scans.KINDS, *slow_voters.KINDS}
 )
 _COSTING_A_VOTE: Final = frozenset({"churn", "lost disk", "restored disk"})
 
@@ -243,6 +246,14 @@ def _with_rebuilds(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     if chance.random() < 1 / 3:
         added.append(damage.READ_ERRORS)
     return tuple(sorted((*kinds, *added)))
+
+
+def _with_slow_voter(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
+    """By the seed's number. Faults that cost a vote would keep the slow voter from taking effect."""
+    added = SLOW_VOTERS.get(seed % REBUILD_PERIOD)
+    if added is None or seed < DAMAGE_FROM or not _COSTING_A_VOTE.isdisjoint(kinds):
+        return kinds
+    return tuple(sorted((*kinds, added)))
 
 
 def _earlier(seed: int) -> frozenset[int]:

@@ -89,6 +89,8 @@ class World:
 
     sparing = False
     """While this is true, no other fault may begin."""
+    strikes = 0
+    """How many faults are under way."""
     wrong_clock: NodeId | None = None
     """The one node whose wall clock jumps: kvorum believes a time that a majority attests."""
     supervisor: Callable[[NodeId], None] | None = None

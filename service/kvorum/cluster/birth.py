@@ -222,14 +222,14 @@ class Birth:
             # Either of report and greeting may be the newer one.
             answers[peer] = greeting.cluster_id if report.has_data or not greeting.holds_nothing else None
         young = any(any(greeting.cluster_id) for greeting in contacts.greetings.values())
-        patient = consensus.status.uptime_s < (ALONE_PATIENCE_S if self.listed.alone else PATIENCE_S)
+        patient = contacts.listened_s < (ALONE_PATIENCE_S if self.listed.alone else PATIENCE_S)
         if standing.machine is not None:
             # A cluster was formed, but has no leader yet. Form another one only if the nodes that answer cannot elect
             # one.
             there = {m.node_id for m in standing.members.members if m.voter and found.get(m.node_id) == m.incarnation}
             if patient or len(there) + 1 >= standing.members.quorum:
                 return
-        caller = contacts.other_cluster(consensus.clock())
+        caller = contacts.other_cluster()
         why = obstacle(standing.node_id, self.listed, answers, patient=patient, caller=caller)
         if why is None and young and patient:
             why = "the new cluster to elect a leader"

@@ -92,9 +92,10 @@ class Cluster:
         check_place(configuration, standing.incarnation, standing.node_id, own, listed=self._links is not None)
 
     def _tick(self, now: float) -> None:
+        self._consensus.contacts.listen(now)
         self.peers.tick(now)
         if self._standing.listens:
-            self._standing.listens = self._sole_voter.must_listen(now, asking=self._asking is not None)
+            self._standing.listens = self._sole_voter.must_listen(asking=self._asking is not None)
         if not self._standing.removed:
             self.membership.tick(now)
             self._consider_standing(now)
@@ -109,10 +110,12 @@ class Cluster:
         return await self.membership.change(change, timeout_s)
 
     def status(self) -> dict[str, Any]:
-        """For the status page: why this node is in no cluster, if so."""
+        """For the status page: why this node is in no cluster, or what else it waits for."""
         consensus, refusals = self._consensus, {str(peer): reason for peer, reason in self.peers.refusals.items()}
-        other = None if self._standing.holds_nothing else consensus.contacts.other_cluster(consensus.clock())
+        other = None if self._standing.holds_nothing else consensus.contacts.other_cluster()
         waits_for = self.birth.waits_for or self._sole_voter.waits_for or self.peers.promises.waits_for
+        if not waits_for and (unread := ", ".join(f"node {voter}" for voter in sorted(self.membership.unread))):
+            waits_for = f"a comparison before a snapshot, rebuild or scale-down: a hash of all data from {unread}"
         return {
             **({"waits_for": waits_for} if waits_for else {}),
             **({"refused_by": refusals} if refusals else {}),

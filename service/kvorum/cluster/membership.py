@@ -72,8 +72,10 @@ class Membership:
         self.handover = Handover(consensus, logger)
         self.differences: Callable[[], Differences] = Differences
         """Asks the scan, if this node has one."""
-        self.compared: Callable[[Collection[NodeId]], Groups | None] = lambda _: ()
+        self.compared: Callable[[Collection[NodeId], Collection[NodeId]], Groups | None] = lambda *_: ()
         """Has some voters read their data now: `integrity.comparison.Comparison.groups`."""
+        self.unread: set[NodeId] = set()
+        """The voters for which that comparison still waits."""
         self._held_back: str | None = None
         """Why this leader has last held back a change of its own."""
         self._numbers = count(first_number)

@@ -160,11 +160,10 @@ class Peers:
 
         An empty node forms no cluster then. One that has formed its own cannot be undone by a caller who may lie.
         """
-        consensus, now = self._consensus, self._consensus.clock()
-        if not self._standing.holds_nothing and consensus.contacts.other_cluster(now) != cluster_id:
+        if not self._standing.holds_nothing and self._consensus.contacts.other_cluster() != cluster_id:
             text = "members of another cluster call this node: two clusters may serve clients behind one list of nodes"
             self._logger.error(text, other_cluster=cluster_id.hex())
-        consensus.contacts.called_from(cluster_id, now)
+        self._consensus.contacts.called_from(cluster_id)
 
     def _seat_conflict(self, greeting: Greeting) -> str | None:
         """Why a node may not connect as a member that is up: it would break the links of the real one."""
@@ -269,6 +268,7 @@ class Peers:
             return
         contacts.reported(peer, incarnation, report)
         if report.has_data and self._clusters.get(peer) == standing.cluster_id:
+            contacts.first_commits.setdefault(peer, report.commit_index)
             self.promises.applied(peer, incarnation, report.applied_index)
             self.promises.suspects.reported(peer, report.term)
         self._birth.consider()

@@ -26,10 +26,10 @@ class SoleVoter:
         self.waits_for = ""
         """What this node needs before it leads; empty if it waits for nothing, or only for a moment."""
 
-    def must_listen(self, now: float, *, asking: bool) -> bool:
+    def must_listen(self, *, asking: bool) -> bool:
         """Whether a node that has just started must not lead yet; ``asking`` for the members may be under way."""
         consensus, standing, said = self._consensus, self._consensus.standing, self.waits_for
-        other, self.waits_for = consensus.contacts.other_cluster(now), ""
+        other, self.waits_for = consensus.contacts.other_cluster(), ""
         if not standing.is_sole_voter:
             return False
         if other is not None and standing.has_empty_log:
@@ -41,7 +41,7 @@ class SoleVoter:
             self.waits_for = "a majority to confirm the members that a peer has named: this node's data may be too old"
         if self.waits_for not in ("", said):
             self._logger.error("the only voter of this log waits before it leads", waits_for=self.waits_for)
-        return bool(self.waits_for) or asking or consensus.status.uptime_s < ALONE_PATIENCE_S
+        return bool(self.waits_for) or asking or consensus.contacts.listened_s < ALONE_PATIENCE_S
 
     def has_doubts(self) -> bool:
         """Whether to ask the peers for the members: one has named newer ones, or is none here and keeps this log."""

@@ -392,6 +392,11 @@ class Machine(Protocol):
         ...
 
     @property
+    def missed_commit(self) -> Index:
+        """The leader's commit index when it last sent entries that did not fit this log, as before each snapshot."""
+        ...
+
+    @property
     def term_start(self) -> Index:
         """Index of a leader's no-op; what it shows is of its predecessors' time until that is applied."""
         ...

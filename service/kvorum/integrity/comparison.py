@@ -38,17 +38,20 @@ STANDS_FACTOR: Final = 5
 """A result stands for these seconds, and at least so many times as long as the comparison has taken."""
 
 
+type _Hashes = dict[NodeId, bytes]
+
+
 class _Result(NamedTuple):
     voters: frozenset[NodeId]
-    hashes: dict[NodeId, bytes]
+    hashes: _Hashes
     stands_until: float
 
 
-class _PassedError(Exception):
-    """A node has applied more than the wanted index, so the round is futile."""
+class _RoundOverError(Exception):
+    """A majority agrees, or a node has applied more than the wanted index."""
 
 
-def _grouped(hashes: dict[NodeId, bytes], voters: frozenset[NodeId]) -> Groups:
+def _grouped(hashes: _Hashes, voters: frozenset[NodeId]) -> Groups:
     by_hash: dict[bytes, list[NodeId]] = {}
     for voter in sorted(voters.intersection(hashes)):
         by_hash.setdefault(hashes[voter], []).append(voter)
@@ -61,7 +64,7 @@ class Comparison:
     def __init__(self, consensus: Consensus, cluster: Cluster, dependencies: Dependencies, hasher: StateHasher) -> None:
         self._consensus, self._standing = consensus, consensus.standing
         self._links, self._logger = dependencies.links, dependencies.logger
-        self._hasher = hasher
+        self._hasher, self._unread = hasher, cluster.membership.unread
         self._task: asyncio.Task[None] | None = None
         self._result = _Result(frozenset(), {}, -inf)
         self.on_difference: Callable[[], None] = lambda: None
@@ -69,17 +72,27 @@ class Comparison:
         cluster.membership.compared = self.groups
         consensus.snapshots.may_spread = self._may_spread
 
-    def groups(self, voters: Collection[NodeId]) -> Groups | None:
-        """The voters that have read all their data and agree. None while they read: ask again."""
+    def groups(self, voters: Collection[NodeId], kept: Collection[NodeId]) -> Groups | None:
+        """
+        The voters that have read all their data and agree. None while they read: ask again.
+
+        ``kept`` has the nodes whose copies the step relies on. A majority with one of these ends the wait for the rest.
+        """
         asked, result = frozenset(voters), self._result
-        if asked <= result.voters and self._consensus.clock() < result.stands_until:
-            return _grouped(result.hashes, asked)
+        groups = _grouped(result.hashes, asked)
+        if self._consensus.clock() < result.stands_until and (
+            asked <= result.voters or self._has_majority(groups, kept)
+        ):
+            return groups
         if self._task is None or self._task.done():
-            self._task = self._consensus.create_task(self._compare(asked))
+            self._task = self._consensus.create_task(self._compare(asked, kept))
         return None
 
+    def _has_majority(self, groups: Groups, kept: Collection[NodeId]) -> bool:
+        return any(len(group) >= self._standing.members.quorum and not set(group).isdisjoint(kept) for group in groups)
+
     def _may_spread(self, voters: Collection[NodeId]) -> bool:
-        groups = self.groups(voters)
+        groups = self.groups(voters, {self._standing.node_id})
         return groups is not None and not contradict(groups, self._standing.node_id, self._standing.members.quorum)
 
     async def stop(self) -> None:
@@ -88,36 +101,49 @@ class Comparison:
             self._task.cancel()
             await asyncio.wait([self._task])
 
-    async def _compare(self, voters: frozenset[NodeId]) -> None:
+    async def _compare(self, voters: frozenset[NodeId], kept: Collection[NodeId]) -> None:
+        def suffice(hashes: _Hashes) -> bool:
+            return self._has_majority(_grouped(hashes, voters), kept)
+
+        self._logger.info("a snapshot, rebuild or scale-down waits for a comparison of the data", voters=sorted(voters))
         began = self._consensus.clock()
-        hashes = await self._hashes(voters)
-        now = self._consensus.clock()
-        self._result = _Result(voters, hashes, now + max(STANDS_S, STANDS_FACTOR * (now - began)))
+        hashes = await self._hashes(voters, suffice)
+        self._unread.clear()
+        now, answered = self._consensus.clock(), frozenset(hashes) if suffice(hashes) else voters
+        self._result = _Result(answered, hashes, now + max(STANDS_S, STANDS_FACTOR * (now - began)))
         if len(groups := _grouped(hashes, voters)) > 1:
             self._logger.error("the replicas differ, so no copy replaces another one", groups=groups)
             self.on_difference()
 
-    async def _hashes(self, voters: Collection[NodeId]) -> dict[NodeId, bytes]:
+    async def _hashes(self, voters: Collection[NodeId], suffice: Callable[[_Hashes], bool]) -> _Hashes:
         """Under writes, each round aims twice as far ahead as the last. A node that lags or fails has no hash."""
         index, misses = self._standing.applied_index, 0
         for _ in range(ROUNDS_MAX):
             applied: dict[NodeId, Index] = {}
-            hashes: dict[NodeId, bytes] = {}
+            hashes: _Hashes = {}
+            self._unread.update(voters)
             try:
                 async with asyncio.TaskGroup() as asking:
                     for voter in sorted(voters):
-                        asking.create_task(self._ask(voter, index, applied, hashes))
-            except* _PassedError:
+                        asking.create_task(self._ask(voter, index, applied, hashes, suffice))
+            except* _RoundOverError:
                 misses += 1
             else:
                 if hashes or not applied:
                     return hashes
                 misses = 0  # the writes have ended before that index
-            index = max(applied.values()) + (1 << misses) // 4
+            if suffice(hashes):
+                return hashes
+            index = max(applied.values(), default=index) + (1 << misses) // 4
         return {}
 
     async def _ask(
-        self, voter: NodeId, index: Index, applied: dict[NodeId, Index], hashes: dict[NodeId, bytes]
+        self,
+        voter: NodeId,
+        index: Index,
+        applied: dict[NodeId, Index],
+        hashes: _Hashes,
+        suffice: Callable[[_Hashes], bool],
     ) -> None:
         assert self._links is not None
         is_own = voter == self._standing.node_id
@@ -132,8 +158,9 @@ class Comparison:
                 hashes[voter] = digest
             elif reached is not None:
                 applied[voter] = reached
-                if reached > index:
-                    raise _PassedError
+        self._unread.discard(voter)
+        if applied.get(voter, index) > index or suffice(hashes):
+            raise _RoundOverError
 
     async def _serve(self, number: bytes) -> AsyncGenerator[bytes]:
         """Each item is this node's applied index. The last one is the wanted index and the hash, if there is one."""

@@ -283,7 +283,8 @@ class Scaler:
         if self._stopping_at is None or self._pod.ordinal not in surplus:
             self._groups = None
         elif self._groups is None or len(self._groups) > 1:
-            groups = self._cluster.membership.compared(self._standing.members.voters)
+            voters = set(self._standing.members.voters)
+            groups = self._cluster.membership.compared(voters, voters - surplus)
             self._groups = self._groups if groups is None else groups
 
     def _copies(self, seats: Iterable[Seat]) -> Copies:

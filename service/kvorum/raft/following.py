@@ -49,6 +49,7 @@ class Follower:
             return
         if log.term_at(prev_index) != request.prev_term:
             assert prev_index > state.commit_index, "a leader without our committed entries"
+            state.missed_commit = request.commit
             hint_index = log.last_at_most(prev_index - 1, request.prev_term)
             reply = AppendReply(
                 state.term,

@@ -84,6 +84,7 @@ class RaftState:
 
         self.verified: Index = 0
         """Follower: everything up to here equals the log of this term's leader."""
+        self.missed_commit: Index = 0
         self.term_start: Index = 0
         """Leader: index of its no-op; every entry from here on is of its own term."""
         self.reads = ReadRounds()

@@ -18,7 +18,7 @@ from kvorum.rebuild import rules
 from kvorum.rebuild.report import BEGIN_REQUEST, REPORT_REQUEST, TRUSTING_REQUEST, Phase, Report
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+    from collections.abc import AsyncIterator, Callable, Collection, Iterable, Sequence
 
     from kvorum.cluster.cluster import Cluster
     from kvorum.cluster.copies import Groups
@@ -248,15 +248,14 @@ class Rebuilder:
         if source != self._trusted:
             if self._membership.differences().disputes:
                 _refuse(rules.UNDECIDED)
-            groups = await self.compare_others()
+            groups = await self.compare(self._standing.members.voters, {source})
             members, damaged = self._standing.members, self._consensus.health.damaged()
             awaited = {source, *set(members.voters) - damaged - {self._standing.node_id}} if by_itself else ()
             _refuse(rules.flaw_of_comparison(groups, source, awaited, members.quorum))
 
-    async def compare_others(self) -> Groups:
-        """Have the other voters read all their data, and wait for that."""
-        others = set(self._standing.members.voters) - {self._standing.node_id}
-        while (groups := self._membership.compared(others)) is None:
+    async def compare(self, voters: Collection[NodeId], kept: Collection[NodeId]) -> Groups:
+        """Wait for `integrity.comparison.Comparison.groups`."""
+        while (groups := self._membership.compared(voters, kept)) is None:
             self._checks_total += 1
             await asyncio.sleep(POLL_S)
         return groups

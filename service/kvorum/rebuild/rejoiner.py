@@ -81,7 +81,8 @@ class Rejoiner:
             room_bytes = max(room_bytes, standing.space.plan.only_store_may_take_bytes)
         await self._until_shortage_is_confirmed()
         if await self._may_discard(room_bytes):  # only then is it worth reading whole stores
-            groups = await self._rebuilder.compare_others()
+            others = set(standing.members.voters) - {standing.node_id}
+            groups = await self._rebuilder.compare(others, others)
             if await self._may_discard(room_bytes, groups):
                 self._give_data_up()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from kvorum_sim import slow_voters
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _REPLACEMENT: Final = "consensus.upkeep.replacement:Replacement"
@@ -23,6 +24,19 @@ def _bug_of_comparing(name: str, text: str, story: str, *edits: Edit) -> Bug:
 
 
 BUGS: Final = (
+    Bug(
+        "comparison: majority waits for a slow voter",
+        0,
+        "As in 0.14.0, a comparison ends only when every voter has read its store.",
+        (edit("integrity.comparison:Comparison._ask", (" or suffice(hashes)", "")),),
+        kinds=tuple(slow_voters.KINDS),
+    ),
+    _bug_of_comparing(
+        "any majority is enough",
+        "A majority ends the comparison before the leader, whose copy is to spread, has read its store.",
+        "test_slow_voters.py::test_majority_does_not_vouch_for_an_unread_leader",
+        edit("integrity.comparison:Comparison._has_majority", ("not set(group).isdisjoint(kept)", "True")),
+    ),
     _bug_of_comparing(
         "rebuild copies an unread leader",
         "As in 0.13.0, a leader that knows of no damage is copied, and its copy becomes the majority's.",
@@ -47,7 +61,7 @@ BUGS: Final = (
         "test_pods_beside_damage.py::test_pods_stay_members_for_a_flaw_that_nobody_has_met",
         edit(
             "kubernetes.scaler:Scaler._compare_before_leaving",
-            ("self._cluster.membership.compared(", "(lambda _: [])("),
+            ("self._cluster.membership.compared(", "(lambda *_: [])("),
         ),
     ),
     _bug(

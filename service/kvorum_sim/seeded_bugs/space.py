@@ -98,7 +98,7 @@ BUGS: Final = (
         "full node discards beside unread stores",
         "As in 0.13.0, a voter that knows of no damage counts as a holder.",
         "test_full_node_keeps_its_data_beside_a_flaw_that_nobody_has_met",
-        edit("rebuild.rejoiner:Rejoiner._attempt", ("await self._rebuilder.compare_others()", "None")),
+        edit("rebuild.rejoiner:Rejoiner._attempt", ("await self._rebuilder.compare(others, others)", "None")),
     ),
     _bug(
         "reserve is never opened",

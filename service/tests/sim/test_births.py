@@ -175,3 +175,39 @@ def test_second_cluster_beside_the_first_is_noticed(monkeypatch: pytest.MonkeyPa
 
     with pytest.raises(Violation, match="two clusters live side by side"):
         world.run(story())
+
+
+@pytest.mark.parametrize("running_s", [0.0, 2.0], ids=["at its start", "after the first call"])
+def test_restored_node_that_stands_still_leads_no_second_cluster(running_s: float) -> None:
+    """Each node has a restore of its own. A node takes no call while it stands still, so that is no time to listen."""
+    world = World(0, nodes=2)
+
+    async def story() -> None:
+        for node_id in world.node_ids:
+            births.restore(world, node_id)
+        first = world.start(0)
+        await world.until(lambda: world.leader() is first, within_s=8, what="a leader")
+        second = world.start(1)
+        await asyncio.sleep(running_s)
+        world.cut(0, 1)
+        second.loop.block(8)
+        await asyncio.sleep(8.5)
+        world.heal(0, 1)
+        await asyncio.sleep(10)
+        assert "the end of cluster" in second.cluster.status()["waits_for"]
+
+    world.run(story())
+
+
+def test_lone_node_that_stands_still_listens_before_it_forms_a_cluster() -> None:
+    """The members of its former cluster may still call."""
+    world = World(0, nodes=1)
+
+    async def story() -> None:
+        process = world.start(0)
+        process.loop.block(8)
+        await asyncio.sleep(10)
+        assert process.consensus.standing.machine is None
+        await world.until(lambda: world.leader() is process, within_s=8, what="a leader")
+
+    world.run(story())

@@ -116,7 +116,7 @@ def test_long_hashes_meet_at_one_index_under_writes(monkeypatch):
             await world.set(client, world.leader().node_id, b"busy", b"1")
 
     async def compare(process):
-        while (groups := process.comparison.groups(world.node_ids)) is None:
+        while (groups := process.comparison.groups(world.node_ids, ())) is None:
             await asyncio.sleep(0.1)
         return groups
 

@@ -13,6 +13,7 @@ from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine.expiry import expiry
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.world import Bounds, World
+from tests.sim.rebuilding import cut_log, play
 from tests.support import worlds
 from tests.support.worlds import ONE, after_downtime, is_ready
 
@@ -175,3 +176,58 @@ def test_node_that_stops_does_not_wait_for_the_next_change_of_a_watcher():
         assert [refusal.code for refusal in told] == ["UNAVAILABLE"]
 
     world.run(story())
+
+
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+@pytest.mark.parametrize(("is_restarted", "is_log_cut"), [(True, True), (True, False), (False, True)])
+def test_follower_is_not_ready_without_what_it_has_missed(algorithm, is_restarted, is_log_cut):
+    """It has missed only three entries. Its snapshot waits for a comparison, or its store is stalled."""
+
+    async def story(stage):
+        world, node_id, leader = stage.world, stage.node.node_id, stage.leader
+        await stage.agrees()
+        if is_restarted:
+            world.crash(node_id)
+        else:
+            world.network.rejected.add((leader.node_id, node_id))
+            world.network.break_link(leader.node_id, node_id)
+        await stage.write()
+        if is_log_cut:
+            await cut_log(leader)
+        stage.other.disk.reads_slowly = True
+        world.network.rejected.clear()
+        node = world.start(node_id) if is_restarted else stage.node
+        node.staging.engine.stalled = not is_log_cut
+        if not is_restarted:
+            await stage.until(lambda: leader.cluster.membership.unread, "the leader to learn what the node lacks")
+        for _ in range(300):
+            assert not is_ready(node)
+            await asyncio.sleep(0.01)
+        stage.other.disk.reads_slowly = node.staging.engine.stalled = False
+        await stage.until(lambda: is_ready(node), "a Ready node")
+        assert node.executor.applied_index == leader.executor.applied_index
+
+    play(story, algorithm=algorithm)
+
+
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+def test_follower_becomes_and_stays_ready_under_writes(algorithm):
+    """A rollout need not wait for a pause of the clients, and a peer's restart changes nothing."""
+
+    async def story(stage):
+        async def write():
+            while True:
+                await stage.world.set(0, stage.leader.node_id, b"busy", b"1")
+
+        writers = asyncio.gather(*(write() for _ in range(2)))
+        stage.restart()
+        await stage.until(lambda: is_ready(stage.node), "a Ready node")
+        stage.world.crash(stage.other.node_id)
+        other = stage.world.start(stage.other.node_id)
+        for _ in range(300):
+            assert is_ready(stage.node)
+            await asyncio.sleep(0.005)
+        await stage.until(lambda: is_ready(other), "the next Ready node")
+        writers.cancel()
+
+    play(story, algorithm=algorithm)

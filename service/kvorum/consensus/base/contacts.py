@@ -14,11 +14,14 @@ if TYPE_CHECKING:
     from kvorum.consensus.base.frames import Report
     from kvorum.consensus.sickness.judge import Vitals
     from kvorum.core.cluster import Configuration
-    from kvorum.core.ids import Incarnation, NodeId
+    from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.ports import Greeting
 
 CALLS_REMEMBERED_S: Final = 5.0
 """A member that is refused calls again within 4 s (`peers.limits`)."""
+
+LISTEN_STEP_S: Final = 0.25
+"""No more of the time between two ticks counts as listening: a loop that stands still takes no call."""
 
 VITALS_S: Final = 2.0
 """How long the vitals of a peer count. A sick one repeats them ten times a second."""
@@ -37,6 +40,8 @@ class Contacts:
         """Whether this node has applied all that was committed at a moment since which it has always had a leader."""
         self._heard: dict[NodeId, float] = {}
         self.reports: dict[NodeId, Report] = {}
+        self.first_commits: dict[NodeId, Index] = {}
+        """The commit index in each peer's first report to this process."""
         self.greetings: dict[NodeId, Greeting] = {}
         """Of each peer that a link stands to: what it said in the handshake."""
         self._reporters: dict[NodeId, Incarnation] = {}
@@ -47,6 +52,14 @@ class Contacts:
         """Peers whose process seems to have ended."""
         self._other_cluster = b""
         self._other_cluster_called = float("-inf")
+        self.listened_s = 0.0
+        """For how long peers have been able to call this process."""
+        self._listened_at = now
+
+    def listen(self, now: float) -> None:
+        """Called a few times a second, once the peer port is open."""
+        self.listened_s += min(now - self._listened_at, LISTEN_STEP_S)
+        self._listened_at = now
 
     def leads(self, now: float) -> None:
         """A leader was heard, or is this node."""
@@ -72,13 +85,13 @@ class Contacts:
             if self._reporters.get(peer) == greeting.incarnation
         }
 
-    def called_from(self, cluster_id: bytes, now: float) -> None:
+    def called_from(self, cluster_id: bytes) -> None:
         """A member of another cluster, which holds data, has called this node."""
-        self._other_cluster, self._other_cluster_called = cluster_id, now
+        self._other_cluster, self._other_cluster_called = cluster_id, self.listened_s
 
-    def other_cluster(self, now: float) -> bytes | None:
+    def other_cluster(self) -> bytes | None:
         """The cluster that has this node's endpoint among its members', but not this node; None if none calls."""
-        return self._other_cluster if now - self._other_cluster_called < CALLS_REMEMBERED_S else None
+        return self._other_cluster if self.listened_s - self._other_cluster_called < CALLS_REMEMBERED_S else None
 
     def heard(self, peer: NodeId, now: float) -> None:
         """Something came from the data directory that holds this peer's seat."""
@@ -97,7 +110,7 @@ class Contacts:
     def keep(self, peers: Iterable[NodeId]) -> None:
         """Forget everybody else, who has left."""
         kept = frozenset(peers)
-        for known in (self._heard, self.reports, self._reporters, self.vitals):
+        for known in (self._heard, self.reports, self.first_commits, self._reporters, self.vitals):
             for peer in [peer for peer in known if peer not in kept]:
                 del known[peer]
 

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.base.standing import Standing
     from kvorum.core.cluster import Member
     from kvorum.core.ids import NodeId
+    from kvorum.core.machine import Machine
     from kvorum.core.ports import StateMachine
 
 FAR_BEHIND_ENTRIES: Final = 5_000
@@ -131,9 +132,7 @@ class Status:
         """Named checks behind /readyz."""
         standing = self._standing
         machine, member = standing.machine, standing.members.member(standing.node_id)
-        caught_up = machine is not None and (
-            standing.may_serve if standing.is_leader else standing.leader is not None and self._caught_up()
-        )
+        caught_up = machine is not None and (standing.may_serve if standing.is_leader else self._caught_up(machine))
         return [
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
             ("leader", self._knows_live_leader() and self._reaches_leader()),
@@ -151,10 +150,13 @@ class Status:
         is_spared = standing.is_damaged and self._clock() < standing.spared_until
         return [("undamaged", False)] if is_spared or standing.damage.is_outvoted else []
 
-    def _caught_up(self) -> bool:
-        """Applied reaches what the leader itself said to be committed, but for what is under way."""
-        heard = self._standing.leader in self._contacts.reports
-        return heard and self.apply_lag() <= self._settings.outstanding_max
+    def _caught_up(self, machine: Machine) -> bool:
+        """This follower has made up for what it has missed, however few entries that is. Others may be under way."""
+        standing = self._standing
+        at_start = None if standing.leader is None else self._contacts.first_commits.get(standing.leader)
+        if at_start is None or standing.applied_index < at_start or machine.commit_index < machine.missed_commit:
+            return False
+        return self.apply_lag() <= self._settings.outstanding_max
 
     def apply_lag(self) -> int:
         """Entries the leader last said to be committed and this node does not show."""

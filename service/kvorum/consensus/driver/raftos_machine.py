@@ -153,6 +153,7 @@ class RaftosMachine(State):  # type: ignore[misc]
 
     cluster: tuple[str, ...] = ()
     transferring_to = None
+    missed_commit = 0
     uncommitted_bytes = property(lambda self: entry_bytes(self.log.entries[self.commit_index - self.log.base :]))
     term = property(lambda self: self.storage.term)
     commit_index = property(lambda self: self.log.commit_index)

@@ -169,7 +169,7 @@ class GrantingCluster(Cluster):
     def status(self):
         return self.page
 
-    def compared(self, voters):
+    def compared(self, voters, _kept):
         return [voters]
 
     def copies(self, answering):
