@@ -47,6 +47,8 @@ def test_blocking_table_has_the_type_of_its_records() -> None:
         assert assert_type(by_number.get(db, "A"), Order | None) == order
         assert assert_type(orders.page(db).items, list[Order]) == [order]
         assert assert_type(by_number.page(db), kvorum.Page[Order]).items == [order]
+        assert [assert_type(each, Order) for each in (*orders.items(db), *by_number.items(db))] == [order, order]
+        assert assert_type(by_number.delete_range(db, "A"), int) == 1
         with pytest.raises(TypeError):
             orders.put(db, User(1))  # type: ignore[arg-type]
         with pytest.raises(TypeError):
@@ -57,19 +59,21 @@ def test_blocking_table_has_the_type_of_its_records() -> None:
 
 async def test_async_table_has_the_type_of_its_records() -> None:
     """As for the blocking one."""
-    orders = kvorum.AsyncTable("order", Order, key="id")
+    orders = kvorum.AsyncTable("order", Order, key=("id", "number"))
     by_number, order = orders.index("number", unique=True), Order(1, "A")
     async with kvorum.connect_async("memory:") as db:
         await orders.prepare(db)
         await orders.put(db, order)
-        assert assert_type(await orders.get(db, 1), Order | None) == order
-        assert assert_type(await orders.get_many(db, [1]), list[Order | None]) == [order]
+        assert assert_type(await orders.get(db, (1, "A")), Order | None) == order
+        assert assert_type(await orders.get_many(db, [(1, "A")]), list[Order | None]) == [order]
         async with orders.commits(db) as feed:
             assert assert_type((await feed.next()).changes[0].value, Order | None) == order
-        assert assert_type(await orders.update(db, 1, replace), Order | None) == order
+        assert assert_type(await orders.update(db, (1, "A"), replace), Order | None) == order
         assert assert_type(await by_number.get(db, "A"), Order | None) == order
         assert assert_type((await orders.page(db)).items, list[Order]) == [order]
         assert assert_type(await by_number.page(db), kvorum.Page[Order]).items == [order]
+        assert [assert_type(each, Order) async for each in by_number.items(db)] == [order]
+        assert assert_type(await orders.delete_range(db, end=2), int) == 1
         with pytest.raises(TypeError):
             await orders.put(db, User(1))  # type: ignore[arg-type]
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum_client.database.values.pages import Page as Page  # noqa: PLC0414 - pickled pages name this module
-from kvorum_client.database.values.pages import read_page
 from kvorum_client.subspace import BEHIND_ALL
 
 if TYPE_CHECKING:
@@ -25,15 +24,19 @@ class Span(NamedTuple):
         low = self.stem + (self.begin or (b"\x01" if self.end else b""))
         return low, max(low, self.stem + (self.end or BEHIND_ALL))
 
-    async def read(
-        self, tr: Reads, limit: int, after: str | None, *, reverse: bool
-    ) -> tuple[list[KeyValue], str | None]:
-        """The pairs of a page, and its cursor."""
+    async def read(self, tr: Reads, gap: bytes | None, size: int, *, reverse: bool) -> list[KeyValue]:
+        """So many pairs beyond a gap, or all if there are fewer."""
+        low, high = self.range()
+        if gap is not None:
+            low, high = (low, min(high, gap)) if reverse else (max(low, gap), high)
+        return await tr.get_range(low, high, limit=size, reverse=reverse) if low < high else []
 
-        async def fetch(gap: bytes | None, size: int) -> list[KeyValue]:
-            low, high = self.range()
-            if gap is not None:
-                low, high = (low, min(high, gap)) if reverse else (max(low, gap), high)
-            return await tr.get_range(low, high, limit=size, reverse=reverse) if low < high else []
+    async def until_its_last_key(self, tr: Reads) -> Span:
+        """The span without the keys that are appended later."""
+        last = [pair.key[len(self.stem) :] + b"\0" for pair in await self.read(tr, None, 1, reverse=True)]
+        return Span(self.stem, self.range()[0][len(self.stem) :] or b"\0", last[0]) if last else self
 
-        return await read_page(self.stem, fetch, limit, after, reverse=reverse)
+
+def gap_after(key: bytes, *, reverse: bool) -> bytes:
+    """The bound between a key and the next one in a direction."""
+    return key if reverse else key + b"\0"

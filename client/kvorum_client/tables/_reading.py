@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import repeat
 from typing import TYPE_CHECKING, Final
 from uuid import UUID
 
@@ -68,7 +69,8 @@ class Reading[R]:
     def record(self, key: bytes, stored: bytes) -> R:
         """The record under a packed key. An update of one with another key would overwrite that other record."""
         record = self._checks.record(stored)
-        if not isinstance(own := getattr(record, self._place.key_field), KEY_TYPES) or pack((own,)) != key:
+        own = tuple([getattr(record, name) for name in self._place.key_fields])
+        if not all(map(isinstance, own, repeat(KEY_TYPES))) or pack(own) != key:
             msg = f"its field {self._place.key_field!r} is read as another key. Delete it, and put it under that key"
             raise ValueError(msg)
         return record

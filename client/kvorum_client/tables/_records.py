@@ -12,13 +12,12 @@ from kvorum_client.tables._checks import Checks
 from kvorum_client.tables._columns import Columns
 from kvorum_client.tables._errors import UnfitError
 from kvorum_client.tables._json import shown
+from kvorum_client.tables._keys import Key
 from kvorum_client.tables._lookups import Lookup
-from kvorum_client.tables._order import SORT_KEY_BYTES_MAX, kind_of
-from kvorum_client.tables._reading import KEY_TYPES, Reading
-from kvorum_client.tables._rows import DAMAGED, ITEMS, Row, names_of
+from kvorum_client.tables._reading import Reading
+from kvorum_client.tables._rows import DAMAGED, ITEMS, Row
 from kvorum_client.tables._shape import Shape
-from kvorum_client.tables._stored import Spec
-from kvorum_client.tuples import pack, unpack
+from kvorum_client.tables._stored import Spec, key_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable
@@ -33,14 +32,9 @@ if tuple(map(int, VERSION.split(".")[:2])) < (2, 12):
 class Records[R]:
     """The class of a table's records, with its key and the indexes that the program defines."""
 
-    def __init__(self, cls: type[R], key: str) -> None:
-        self.shape, self.key = Shape(cls), key
-        self._keys = Lookup(self.shape, key)
-        if names_of(key) != (key,) or not self._keys.kinds <= {None, *map(kind_of, KEY_TYPES)}:
-            msg = f"the key must be a field of the record itself that holds a str, an int or a UUID; {key!r} is not"
-            raise TypeError(msg)
-        self._key_types: set[type] = set()
-        """Those that have proved to suit the field."""
+    def __init__(self, cls: type[R], key: tuple[str, ...]) -> None:
+        self.shape = Shape(cls)
+        self.key = Key(self.shape, key)
         self.specs: dict[bytes, Spec] = {}
         self._checks: dict[frozenset[str], Checks[R]] = {}
 
@@ -54,23 +48,6 @@ class Records[R]:
         spec = Spec(fields, unique, defaults, items=paths.type_of(lists[0]) if lists else None)
         self.specs[spec.name] = spec
         return spec, lookups
-
-    def packed(self, key: object) -> bytes:
-        """The key of a record as it is stored."""
-        if not isinstance(key, KEY_TYPES) or isinstance(key, bool):
-            msg = f"the key of a record is a str, an int or a UUID, not {type(key).__name__}"
-            raise TypeError(msg)
-        if type(key) not in self._key_types:
-            self._keys.bound(key)
-            self._key_types.add(type(key))
-        if len(packed := pack((key,))) > SORT_KEY_BYTES_MAX:
-            msg = f"the key of a record may take {SORT_KEY_BYTES_MAX:,} bytes, not {len(packed):,}"
-            raise ValueError(msg)
-        return packed
-
-    def spellings(self, key: object) -> list[bytes]:
-        """A key as it is, and as its field would convert it. The first may be that of a record of an older class."""
-        return [self.packed(key), *(self.packed(held) for held in self._keys.conversions(key) if held != key)]
 
     def checks(self, stored: Iterable[Spec] = ()) -> Checks[R]:
         """What a read checks. Of the stored indexes, the filled ones count that the program defines."""
@@ -106,9 +83,9 @@ class Records[R]:
             try:
                 record, row = self.shape.row(given)
             except UnfitError as error:
-                error.args = (f"the record {getattr(given, self.key, None)!r} cannot be stored: {error}",)
+                error.args = (f"the record {self.key.of(given)!r} cannot be stored: {error}",)
                 raise
-            rows[self.packed(getattr(record, self.key))] = record, row
+            rows[self.key.packed(self.key.of(record))] = record, row
         return rows
 
     def exclusive_entries(self, place: Place, rows: dict[bytes, tuple[R, Row]]) -> list[bytes]:
@@ -123,11 +100,11 @@ class Records[R]:
 
     def updated(self, record: R, change: Callable[[R], R]) -> R:
         """What the function of an update makes of a record."""
-        key, changed = getattr(record, self.key), change(record)
+        key, changed = self.key.of(record), change(record)
         if type(changed) is not type(record):
             msg = f"change must return the {self.shape.name} to store, not {type(changed).__name__}"
             raise TypeError(msg)
-        if getattr(changed, self.key) != key:
+        if self.key.of(changed) != key:
             msg = f"an update cannot change a key, as that of the record {key!r}"
             raise ValueError(msg)
         return changed
@@ -142,7 +119,7 @@ class Records[R]:
         given = Row(shown(fields), {})
         given.sort.update((path, each) for path, each in old.sort.items() if given.at(path) == old.at(path))
         record, row = self.shape.row(self.checks().reshaped(given))
-        if self.packed(getattr(record, self.key)) != key:
-            msg = f"a rewrite cannot change a key, as that of the record {unpack(key)[0]!r}"
+        if self.key.packed(self.key.of(record)) != key:
+            msg = f"a rewrite cannot change a key, as that of the record {key_of(key)!r}"
             raise ValueError(msg)
         return self.columns(definition)(record, row).rewritten(given)

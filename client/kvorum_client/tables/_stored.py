@@ -28,8 +28,8 @@ type Reads = Transaction | SnapshotReads
 type Entries = dict[bytes, bool]
 """The keys that a record has in an index. Each is exclusive if another record with those values would have it too."""
 
-FORMAT: Final = 2
-"""Only a table with an index on a list has it. All others have format 1."""
+FORMAT: Final = 3
+"""Only a table with several key fields has it. One with an index on a list has format 2, and all others have 1."""
 INDEXES_MAX: Final = 64
 
 _DEFINITION, _RECORD, _WALK = (pack((name,)) for name in ("definition", "record", "walk"))
@@ -71,6 +71,7 @@ class Definition(NamedTuple):
     """What is stored of a table. Every write obeys this, and not the indexes that its own code declares."""
 
     key: str
+    """The fields of the key, joined by commas."""
     indexes: dict[bytes, Spec]
     types: dict[str, str]
     """By path, the types of the key and of the indexed fields. Another type would give a value another sort key."""
@@ -81,7 +82,7 @@ class Definition(NamedTuple):
         """As JSON."""
         specs = self.indexes.values()
         indexes = [{name: value for name, value in spec._asdict().items() if name != "items"} for spec in specs]
-        needed = FORMAT if any(spec.items for spec in specs) else 1
+        needed = 3 if "," in self.key else 2 if any(spec.items for spec in specs) else 1
         found = {"format": needed, "key": self.key, "indexes": indexes, "types": self.types}
         return json.dumps(found | {"nested": self.nested} if self.nested else found).encode()
 
@@ -92,7 +93,7 @@ class Definition(NamedTuple):
 
     def with_indexes(self, indexes: dict[bytes, Spec], type_of: Callable[[str], str | None]) -> Definition:
         """The definition with these indexes. A field keeps its type, or gets the one that ``type_of`` names."""
-        paths = [self.key, *(path for spec in indexes.values() for path in spec.fields)]
+        paths = [*self.key.split(","), *(path for spec in indexes.values() for path in spec.fields)]
         types = {path: name for path in paths if (name := self.types.get(path) or type_of(path))}
         return self._replace(indexes=indexes, types=types)
 
@@ -148,7 +149,7 @@ def pointed(value: bytes) -> bytes:
 
 
 def key_of(packed: bytes) -> Any:
-    """The key of a record as a program knows it. What a plain write has put there is a tuple, or else None."""
+    """The key of a record as a program knows it. None if a plain write has put no tuple there."""
     try:
         key = unpack(packed)
     except ValueError as error:
@@ -162,6 +163,7 @@ class Place:
 
     def __init__(self, space: Subspace, name: str, key: str, type_of: Callable[[str], str | None]) -> None:
         self.name, self.key_field, self.type_of = name, key, type_of
+        self.key_fields = tuple(key.split(","))
         self.prefix = space.pack(name)
         self.definition = self.prefix + _DEFINITION
         self.records = self.prefix + _RECORD
@@ -181,7 +183,7 @@ class Place:
         if reading is not None and not found.indexes.get(reading.name, reading).filled:
             msg = f"the index of {self.name!r} on {', '.join(reading.fields)} is not filled: call the table's prepare"
             raise NotPreparedError(msg)
-        self._must_have_types(found, (found.key, *(reading.fields if reading else ())))
+        self._must_have_types(found, (*self.key_fields, *(reading.fields if reading else ())))
         return found
 
     def writable(self, stored: bytes | None) -> Definition:
@@ -195,7 +197,8 @@ class Place:
             stored, own = found.types.get(path), self.type_of(path)
             # A key is packed as its value is, so the table can tell its type later, as for a forward reference.
             if stored and own and stored != own and (path, stored) != (found.key, "other"):
-                way_out = "use a new table" if path == found.key else "use a new field, or drop its indexes and rewrite"
+                is_key = path in self.key_fields
+                way_out = "use a new table" if is_key else "use a new field, or drop its indexes and rewrite"
                 msg = f"the table {self.name!r} sorts the field {path!r} as {stored}, not as {own}: {way_out}"
                 raise InvalidRequestError(msg)
 
@@ -234,8 +237,12 @@ class Place:
         return error
 
     def _may_be_key(self, key: object) -> bool:
-        types = (self.type_of(self.key_field) or "other").split(" | ")
-        return (name := _KEY_TYPES.get(type(key))) is not None and (name in types or "other" in types)
+        values = key if isinstance(key, tuple) else (key,)
+        return len(values) == len(self.key_fields) and all(map(self._may_hold, self.key_fields, values, strict=True))
+
+    def _may_hold(self, field: str, value: object) -> bool:
+        types = (self.type_of(field) or "other").split(" | ")
+        return (name := _KEY_TYPES.get(type(value))) is not None and (name in types or "other" in types)
 
     def duplicate(self, fields: tuple[str, ...], holder: bytes, key: bytes) -> DuplicateError:
         """The error for a record whose values the record ``holder`` has already. It shows no values of fields."""

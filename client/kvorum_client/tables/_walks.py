@@ -207,7 +207,7 @@ class Walk(ABC):
             if (write := self._write(definition, stored_key[len(place.records) :], stored)) is None:
                 continue
             new = write.new.encode() if write.new and write.new is not write.old else stored
-            size += len(new) + sum(_entry_bytes(spec, write, len(stored_key)) for spec in specs)
+            size += len(new) + sum(entry_bytes(spec, write, len(stored_key)) for spec in specs)
             if writes and size > BATCH_BYTES:
                 return writes, taken
             writes.append(write)
@@ -245,12 +245,12 @@ def _position(done: bytes, last: bytes) -> bytes:
     return b'"%b %b"' % (hexlify(done), hexlify(last))
 
 
-def _entry_bytes(spec: Spec, write: Write, key_bytes: int) -> int:
+def entry_bytes(spec: Spec, write: Write, key_bytes: int) -> int:
     """At worst an entry is deleted, and another one is read and set. That also bounds the number of a list's writes."""
     count = 1
     for path in spec.fields if spec.items else ():
         lists = [row.at(path) for row in (write.old, write.new) if row]
-        count = max(count, *(len(each) if isinstance(each, list) else 0 for each in lists))
+        count = max([count, *(len(each) for each in lists if isinstance(each, list))])
     return count * (3 * SORT_KEY_BYTES_MAX * len(spec.fields) + 4 * key_bytes)
 
 

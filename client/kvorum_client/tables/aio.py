@@ -6,12 +6,11 @@ from __future__ import annotations
 
 import functools
 import inspect
-import itertools
-from typing import TYPE_CHECKING, Any, Literal
+from abc import ABC, abstractmethod
+from typing import TYPE_CHECKING, Any
 from uuid import UUID
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client._calls.batches import key_pages
 from kvorum_client.database import (
     AsyncDatabase,
     AsyncReadTransaction,
@@ -22,51 +21,95 @@ from kvorum_client.database import (
 )
 from kvorum_client.database.transactions.iterators import for_this_run
 from kvorum_client.errors import InvalidRequestError, TooLargeError
-from kvorum_client.subspace import BEHIND_ALL
-from kvorum_client.tables import _walks, _writing
+from kvorum_client.tables import _changes, _walks
 from kvorum_client.tables._audit import Audit, Problem
 from kvorum_client.tables._errors import DuplicateError
 from kvorum_client.tables._feed import RecordCommits
 from kvorum_client.tables._order import FIELDS_MAX
-from kvorum_client.tables._pages import Page, Span
-from kvorum_client.tables._rows import ITEMS, Row
-from kvorum_client.tables._stored import Place, Spec, pointed
-from kvorum_client.tables._writing import Write, keeping_ttl
+from kvorum_client.tables._ranges import Range
+from kvorum_client.tables._steps import Steps
+from kvorum_client.tables._stored import Place, Spec
 from kvorum_client.toolkit import ttl_of
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable, Sequence
 
     from kvorum_client.database import AsyncCommits
     from kvorum_client.tables._lookups import Lookup
-    from kvorum_client.tables._reading import Found, Reading
+    from kvorum_client.tables._pages import Page
+    from kvorum_client.tables._rows import Row
     from kvorum_client.tables._stored import Reads
     from kvorum_client.toolkit import Seconds
 
 
-RecordKey = str | int | UUID
+type _Element = str | int | UUID
+type RecordKey = _Element | tuple[_Element, ...]
 type Change = Callable[[dict[str, Any]], dict[str, Any]]
-type _Existing = Literal["replace", "keep", "refuse"]
-"""What a write does to a record with its key: replace it, replace it and keep its TTL, or raise."""
-type _GetMany = Callable[[list[bytes]], Awaitable[list[bytes | None]]]
 _Source = AsyncDatabase | AsyncTransaction
 _ReadSource = AsyncDatabase | AsyncReadTransaction
 
 
-class AsyncTable[R]:
+class _AsyncRanges[R](ABC):
+    """The calls that select records by the first fields of the key, or of an index."""
+
+    @inspect.markcoroutinefunction
+    def page(
+        self,
+        db: _ReadSource,
+        *values: object,
+        begin: object = None,
+        end: object = None,
+        reverse: bool = False,
+        limit: int = 100,
+        after: str | None = None,
+        skip_unreadable: bool = False,
+    ) -> Coroutine[Any, Any, Page[R]]:
+        """Return the records whose first fields have these values, in order. See `Table.page`."""
+        selected = self._range(db, values, begin, end)
+        return _read(db, lambda tr: selected.page(tr, limit, after, reverse=reverse, skips=skip_unreadable))
+
+    def items(
+        self, db: _ReadSource, *values: object, begin: object = None, end: object = None, reverse: bool = False
+    ) -> AsyncIterator[R]:
+        """Give ``async for`` all records that `page` selects. See `Table.items`."""
+        return _records_of(db, Steps(self._range(db, values, begin, end), reverse=reverse))
+
+    async def count(self, db: _ReadSource, *values: object, begin: object = None, end: object = None) -> int:
+        """Count the records that `page` selects. A node scans their keys."""
+        selected = self._range(db, values, begin, end)
+        if isinstance(db, AsyncDatabase):
+            return await selected.count(tr := db.client.transaction(), tr)
+        return await _read(db, lambda tr: selected.count(tr, None))
+
+    @inspect.markcoroutinefunction
+    def delete_range(
+        self, db: _Source, *values: object, begin: object = None, end: object = None
+    ) -> Coroutine[Any, Any, int]:
+        """Delete the records that `page` selects, and return how many. See `Table.delete_range`."""
+        if (selected := self._range(_writable(db), values, begin, end)).is_whole:
+            msg = "delete_range needs a value or a bound. The database's clear deletes a whole table"
+            raise TypeError(msg)
+        return _delete_in_steps(db, Steps(selected)) if isinstance(db, AsyncDatabase) else _delete_at_once(db, selected)
+
+    @abstractmethod
+    def _range(self, db: object, values: Sequence[object], begin: object, end: object) -> Range[R]: ...
+
+
+class AsyncTable[R](_AsyncRanges[R]):
     """
     Typed records with indexes, for asyncio. This is `Table` with calls to await; the arguments are the same.
 
     Calls that are gathered in one transaction take turns.
     """
 
-    def __init__(self, name: str, record: type[R], *, key: str) -> None:
+    def __init__(self, name: str, record: type[R], *, key: str | tuple[str, ...]) -> None:
         try:
             from kvorum_client.tables._records import Records  # noqa: PLC0415 - pydantic is an extra
         except ImportError as error:
             msg = f"tables need pydantic 2.12 or later ({error}): in kvorum's source, run pip install '.[tables]'"
             raise ImportError(msg) from error
-        self._name, self._records = _text("name", name), Records(record, _text("key", key))
+        names = tuple(_text("key", each) for each in (key if isinstance(key, tuple | list) else [key]))
+        self._name, self._records = _text("name", name), Records(record, names)
 
     def index(self, *fields: str, unique: bool = False) -> AsyncIndex[R]:
         """Define an index on these fields, which `prepare` then declares. See `Table.index`."""
@@ -124,41 +167,13 @@ class AsyncTable[R]:
     @inspect.markcoroutinefunction
     def delete(self, db: _Source, key: RecordKey) -> Coroutine[Any, Any, bool]:
         """Delete the record with this key, and return whether it existed."""
-        return self._delete(_writable(db), [self._records.spellings(key)], bool)
+        return self._delete(_writable(db), [self._records.key.spellings(key)], bool)
 
     @inspect.markcoroutinefunction
     def delete_many(self, db: _Source, keys: Iterable[RecordKey]) -> Coroutine[Any, Any, int]:
         """Delete these records in one transaction, and return how many of them existed."""
-        wanted = [*map(self._records.spellings, listed(db, keys, "keys"))]
+        wanted = [*map(self._records.key.spellings, listed(db, keys, "keys"))]
         return _in_parts_else(db, self._delete(_writable(db), wanted, int))
-
-    @inspect.markcoroutinefunction
-    def page(
-        self,
-        db: _ReadSource,
-        *,
-        begin: RecordKey | None = None,
-        end: RecordKey | None = None,
-        reverse: bool = False,
-        limit: int = 100,
-        after: str | None = None,
-        skip_unreadable: bool = False,
-    ) -> Coroutine[Any, Any, Page[R]]:
-        """Return records in the order of their keys. The options are those of `Index.page`."""
-        place = self._place(db)
-        span, start = self._span(place, begin, end), len(place.records)
-
-        async def read(tr: Reads) -> Page[R]:
-            pairs, cursor = await span.read(tr, limit, after, reverse=reverse)
-            reading = self._records.reading(place, await tr.get(place.definition))
-            return reading.page([(b"", key[start:], stored) for key, stored in pairs], cursor, skips=skip_unreadable)
-
-        return _read(db, read)
-
-    async def count(self, db: _ReadSource, *, begin: RecordKey | None = None, end: RecordKey | None = None) -> int:
-        """Count the records that `page` selects. A node scans their keys."""
-        place = self._place(db)
-        return await _count(db, place, self._span(place, begin, end), None)
 
     async def drop_index(self, db: AsyncDatabase, *fields: str) -> bool:
         """Delete the stored indexes on these fields that this object does not define. See `Table.drop_index`."""
@@ -194,45 +209,31 @@ class AsyncTable[R]:
 
     @transactional
     async def _put(
-        self, tr: AsyncTransaction, rows: dict[bytes, tuple[R, Row]], ttl_s: float | None, existing: _Existing
+        self, tr: AsyncTransaction, rows: dict[bytes, tuple[R, Row]], ttl_s: float | None, existing: _changes.Existing
     ) -> None:
-        place, client = self._place(tr), tr.client
-        # The stored indexes are usually those of this code, so their entries are read in the same request.
-        likely = self._records.exclusive_entries(place, rows)
-        defined, *found = await client.get_many([place.definition, *map(place.records.__add__, rows), *likely])
-        definition, writes = place.writable(defined), []
-        columns = self._records.columns(definition)
-        for (key, (record, row)), stored in zip(rows.items(), found, strict=False):
-            if existing == "refuse" and stored is not None:
-                raise place.duplicate((place.key_field,), key, key)
-            old = self._records.shape.decode(stored)
-            write = Write(key, old, columns(record, row).put(stored, old), ttl_s)
-            writes.append(await keeping_ttl(client, place, write) if existing == "keep" and stored else write)
-        holders = dict(zip(likely, found[len(rows) :], strict=True))
-        await _writing.write(client, place, definition.indexes.values(), writes, holders)
+        await _changes.put(tr.client, self._place(tr), self._records, rows, ttl_s=ttl_s, existing=existing)
 
     @transactional
     async def _update(self, tr: AsyncTransaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
-        if (record := await self.get(tr, key)) is None:
+        if (record := await self._before_update(tr, key)) is None:
             return None
         await self.put(tr, changed := self._records.updated(record, change), keep_ttl=True)
         return changed
 
+    async def _before_update(self, tr: AsyncTransaction, key: RecordKey) -> R | None:
+        return await _changes.before_update(tr.client, self._place(tr), self._records, self._records.key.spellings(key))
+
     @transactional
     async def _delete[T](self, tr: AsyncTransaction, keys: list[list[bytes]], result: Callable[[int], T]) -> T:
-        place, decode = self._place(tr), self._records.shape.decode
-        defined, found = await _look_up(tr.client.get_many, place, keys)
-        writes = {key: Write(key, decode(stored), None) for key, stored in found if stored is not None}
-        await _writing.write(tr.client, place, place.defined(defined).indexes.values(), [*writes.values()], {})
-        return result(len(writes))
+        return result(await _changes.delete(tr.client, self._place(tr), self._records, keys))
 
     def _get[T](
         self, db: _ReadSource, keys: Iterable[object], result: Callable[[list[R | None]], T]
     ) -> Coroutine[Any, Any, T]:
-        place, wanted = self._place(db), [*map(self._records.spellings, keys)]
+        place, wanted = self._place(db), [*map(self._records.key.spellings, keys)]
 
-        async def read(get_many: _GetMany) -> T:
-            defined, found = await _look_up(get_many, place, wanted)
+        async def read(get_many: _changes.GetMany) -> T:
+            defined, found = await _changes.look_up(get_many, place, wanted)
             return result(self._records.reading(place, defined).each(found))
 
         if isinstance(db, AsyncDatabase):  # one call sees one moment, so it needs no transaction
@@ -244,13 +245,13 @@ class AsyncTable[R]:
         return await db.run(lambda tr: _walks.drop(tr.client, place, is_chosen))
 
     def _place(self, db: object) -> Place:
-        return Place(_readable(db).space, self._name, self._records.key, self._records.shape.paths.type_of)
+        return Place(_readable(db).space, self._name, self._records.key.name, self._records.shape.paths.type_of)
 
-    def _span(self, place: Place, *bounds: RecordKey | None) -> Span:
-        return Span(place.records, *(None if bound is None else self._records.packed(bound) for bound in bounds))
+    def _range(self, db: object, values: Sequence[object], begin: object, end: object) -> Range[R]:
+        return Range(self._records, self._place(db), None, values, (begin, end))
 
 
-class AsyncIndex[R]:
+class AsyncIndex[R](_AsyncRanges[R]):
     """An index of an `AsyncTable`. This is `Index` with calls to await."""
 
     def __init__(self, table: AsyncTable[R], spec: Spec, kinds: list[Lookup]) -> None:
@@ -262,88 +263,41 @@ class AsyncIndex[R]:
         if not self._spec.unique or len(values) != len(self._lookups):
             msg = "get needs a unique index, and a value for each of its fields; use page"
             raise TypeError(msg)
-        place = self._table._place(db)
-        spans = self._spans(place, values, None, None)
-
-        async def read(tr: Reads) -> R | None:
-            holder = await tr.get(entry := (await _first_used(tr, spans)).stem)
-            reading, found = await self._fetch(tr, place, [(entry, holder)] if holder else [])
-            return next(iter(reading.page(found).items), None)
-
-        return _read(db, read)
-
-    @inspect.markcoroutinefunction
-    def page(
-        self,
-        db: _ReadSource,
-        *values: object,
-        begin: object = None,
-        end: object = None,
-        reverse: bool = False,
-        limit: int = 100,
-        after: str | None = None,
-        skip_unreadable: bool = False,
-    ) -> Coroutine[Any, Any, Page[R]]:
-        """Return the records whose first fields have these values, in the order of the index. See `Index.page`."""
-        place = self._table._place(db)
-        spans = self._spans(place, values, begin, end)
-
-        async def read(tr: Reads) -> Page[R]:
-            pairs, cursor = await (await _first_used(tr, spans)).read(tr, limit, after, reverse=reverse)
-            reading, found = await self._fetch(tr, place, pairs)
-            return reading.page(found, cursor, skips=skip_unreadable)
-
-        return _read(db, read)
-
-    async def count(self, db: _ReadSource, *values: object, begin: object = None, end: object = None) -> int:
-        """Count the records that `page` selects. A node scans their entries."""
-        place = self._table._place(db)
-        spans = self._spans(place, values, begin, end)
-        return await _count(db, place, await _read(db, lambda tr: _first_used(tr, spans)), self._spec)
+        return _read(db, self._range(db, values, None, None).only)
 
     async def drop(self, db: AsyncDatabase) -> bool:
         """Delete this index from the database, and return whether it was there. The next ``prepare`` fills it anew."""
         return await self._table._drop(db, lambda spec: spec.name == self._spec.name)
 
-    async def _fetch(
-        self, tr: Reads, place: Place, pairs: Sequence[tuple[bytes, bytes]]
-    ) -> tuple[Reading[R], Iterable[Found]]:
-        """The records for some entries and their values. The same request reads the definition."""
-        entries, keys = [entry for entry, _ in pairs], [pointed(holder) for _, holder in pairs]
-        defined, *stored = await tr.get_many([place.definition, *map(place.records.__add__, keys)])
-        return self._table._records.reading(place, defined, self._spec), zip(entries, keys, stored, strict=True)
-
-    def _spans(self, place: Place, values: tuple[object, ...], begin: object, end: object) -> list[Span]:
-        if self._spec.items and any(path.endswith(ITEMS) for path in self._spec.fields[len(values) :]):
-            msg = f"an index on {', '.join(self._spec.fields)} needs a value of its list, or records would repeat"
-            raise TypeError(msg)
-        if len(values) + (begin is not None or end is not None) > len(self._lookups):
-            msg = f"too many values for an index on {', '.join(self._spec.fields)}; bounds are for the next field"
-            raise TypeError(msg)
-        spellings = [lookup.spellings(value) for lookup, value in zip(self._lookups, values, strict=False)]
-        following = self._lookups[len(values) :]
-        bounds = [None if each is None else following[0].sort_key(following[0].bound(each)) for each in (begin, end)]
-        stem = place.prefix + self._spec.name
-        return [Span(b"".join((stem, *keys)), *bounds) for keys in itertools.product(*spellings)]
+    def _range(self, db: object, values: Sequence[object], begin: object, end: object) -> Range[R]:
+        return Range(self._table._records, self._table._place(db), (self._spec, self._lookups), values, (begin, end))
 
 
-async def _first_used(tr: Reads, spans: list[Span]) -> Span:
-    """Of the spellings of some values, the first that a record has. The last one needs no request."""
-    for span in spans[:-1]:
-        if await tr.get_range(span.stem, span.stem + BEHIND_ALL, limit=1):
-            return span
-    return spans[-1]
+async def _records_of[R](db: _ReadSource, steps: Steps[R]) -> AsyncIterator[R]:
+    while not steps.is_over:
+        for record in await next_records(db, steps):
+            yield record
 
 
-async def _look_up(
-    get_many: _GetMany, place: Place, keys: list[list[bytes]]
-) -> tuple[bytes | None, list[tuple[bytes, bytes | None]]]:
-    """The definition; and for each key, the first of its spellings that has a record, with that record."""
-    spelt = [key for spellings in keys for key in spellings]
-    defined, *values = await get_many([place.definition, *map(place.records.__add__, spelt)])
-    stored = dict(zip(spelt, values, strict=True))
-    chosen = [spellings[0 if stored[spellings[0]] is not None else -1] for spellings in keys]
-    return defined, [(key, stored[key]) for key in chosen]
+async def next_records[R](db: _ReadSource, steps: Steps[R]) -> list[R]:
+    """One step of ``items``."""
+    return steps.advance(await _read(db, steps.read))
+
+
+@transactional
+async def _delete_at_once(tr: AsyncTransaction, selected: Range[Any]) -> int:
+    steps, total = Steps(selected), 0
+    while not steps.is_over:
+        total += steps.advance(await steps.delete(tr.client, tr.client))
+    return total
+
+
+async def _delete_in_steps(db: AsyncDatabase, steps: Steps[Any]) -> int:
+    """A step conflicts only with changes of the records that it deletes, not with new ones."""
+    total = 0
+    while not steps.is_over:
+        total += steps.advance(await db.client.run(lambda tr: steps.delete(tr, tr.snapshot)))
+    return total
 
 
 def _in_parts_else[T](db: object, call: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
@@ -376,19 +330,6 @@ def _read[T](db: _ReadSource, work: Callable[[Reads], Awaitable[T]]) -> Coroutin
 @transactional
 async def _in_transaction[T](tr: AsyncTransaction, work: Callable[[Reads], Awaitable[T]], *, is_snapshot: bool) -> T:
     return await work(tr.client.snapshot if is_snapshot else tr.client)
-
-
-async def _count(db: _ReadSource, place: Place, span: Span, through: Spec | None) -> int:
-    """Outside a transaction a node counts, and sends no keys. It counts at the version of the definition."""
-    begin, end = span.range()
-    if not isinstance(db, AsyncDatabase):
-        place.defined(await db._reads.get(place.definition), through)
-        return await db._reads.count(begin, end)
-    tr = db.client.transaction()
-    place.defined(await tr.get(place.definition), through)
-    version = await tr.get_read_version()
-    fields: dict[str, object] = {"begin_key": begin, "end_key": end, "count_only": True, "read_version": version}
-    return sum([page.count async for page in key_pages(tr.caller.call, fields, None, one_moment=True)])
 
 
 def listed[T](db: object, given: Iterable[T], name: str) -> list[T]:

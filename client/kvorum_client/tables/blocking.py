@@ -14,11 +14,12 @@ from kvorum_client.database import (
     Transaction,
     transactional,
 )
-from kvorum_client.tables.aio import AsyncTable, listed
+from kvorum_client.tables._steps import Steps
+from kvorum_client.tables.aio import AsyncTable, listed, next_records
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Iterable
+    from collections.abc import Callable, Coroutine, Iterable, Iterator
 
     from kvorum_client.tables._audit import Problem
     from kvorum_client.tables._pages import Page
@@ -26,7 +27,67 @@ if TYPE_CHECKING:
     from kvorum_client.toolkit import Seconds
 
 
-class Table[R]:
+class _Ranges[R]:
+    """The calls that select records by the first fields of the key, or of an index."""
+
+    _logic: AsyncTable[R] | AsyncIndex[R]
+
+    def page(
+        self,
+        db: Database | ReadTransaction,
+        *values: object,
+        begin: object = None,
+        end: object = None,
+        reverse: bool = False,
+        limit: int = 100,
+        after: str | None = None,
+        skip_unreadable: bool = False,
+    ) -> Page[R]:
+        """
+        Return the records whose first fields have these values, in the order of the key or of the index.
+
+        Args:
+            db: A database, a transaction, or its ``snapshot``.
+            *values: Values for the first fields of the key or the index. Without any, all records are selected.
+            begin: The lower bound of the next field, inclusive.
+            end: The upper bound of the next field, exclusive.
+            reverse: Begin with the last record.
+            limit: The maximum number of records, up to 10,000.
+            after: The `Page.cursor` of an earlier page, of either direction. Any other text raises `CursorError`.
+            skip_unreadable: List the unreadable records in `Page.unreadable`, instead of raising for the first.
+        """
+        page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
+        return _run(db, lambda twin: page(twin, *values, skip_unreadable=skip_unreadable))
+
+    def count(self, db: Database | ReadTransaction, *values: object, begin: object = None, end: object = None) -> int:
+        """Count the records that `page` selects. A node scans their keys."""
+        return _run(db, lambda twin: self._logic.count(twin, *values, begin=begin, end=end))
+
+    def items(
+        self,
+        db: Database | ReadTransaction,
+        *values: object,
+        begin: object = None,
+        end: object = None,
+        reverse: bool = False,
+    ) -> Iterator[R]:
+        """Iterate over all records that `page` selects. On a database, each page is read from its own snapshot."""
+        _must_be_blocking(db)
+        twin = db.db if isinstance(db, Database) else db._reads  # noqa: SLF001 - of this package
+        return _records_of(db, Steps(self._logic._range(twin, values, begin, end), reverse=reverse))  # noqa: SLF001 - one class in two faces
+
+    def delete_range(
+        self, db: Database | Transaction, *values: object, begin: object = None, end: object = None
+    ) -> int:
+        """
+        Delete the records that `page` selects, and return how many. It needs a value or a bound.
+
+        On a database it commits in batches, so call it again after a crash. In a transaction it is all or nothing.
+        """
+        return _run(db, lambda twin: self._logic.delete_range(twin, *values, begin=begin, end=end))
+
+
+class Table[R](_Ranges[R]):
     """
     Typed records with indexes that always match them. It needs the extra ``tables``.
 
@@ -43,10 +104,12 @@ class Table[R]:
     Args:
         name: The table owns the keys that begin with this name.
         record: The class of the records: a dataclass or a pydantic model.
-        key: The field that identifies a record. It holds a str, an int or a UUID.
+        key: The field that identifies a record, or a tuple of fields. Each holds a str, an int or a UUID.
     """
 
-    def __init__(self, name: str, record: type[R], *, key: str) -> None:
+    _logic: AsyncTable[R]
+
+    def __init__(self, name: str, record: type[R], *, key: str | tuple[str, ...]) -> None:
         self._logic = AsyncTable(name, record, key=key)
 
     def index(self, *fields: str, unique: bool = False) -> Index[R]:
@@ -116,7 +179,7 @@ class Table[R]:
     @transactional
     def _update(self, tr: Transaction, key: RecordKey, change: Callable[[R], R]) -> R | None:
         """Unlike the twin, it calls ``change`` in the caller's thread, where that may block."""
-        if (record := self.get(tr, key)) is None:
+        if (record := _run(tr, lambda twin: self._logic._before_update(twin, key))) is None:  # noqa: SLF001 - one class in two faces
             return None
         changed = self._logic._records.updated(record, change)  # noqa: SLF001 - one class in two faces
         self.put(tr, changed, keep_ttl=True)
@@ -144,27 +207,6 @@ class Table[R]:
     def delete(self, db: Database | Transaction, key: RecordKey) -> bool:
         """Delete the record with this key, and return whether it existed."""
         return _run(db, lambda twin: self._logic.delete(twin, key))
-
-    def page(
-        self,
-        db: Database | ReadTransaction,
-        *,
-        begin: RecordKey | None = None,
-        end: RecordKey | None = None,
-        reverse: bool = False,
-        limit: int = 100,
-        after: str | None = None,
-        skip_unreadable: bool = False,
-    ) -> Page[R]:
-        """Return records in the order of their keys. The options are those of `Index.page`."""
-        page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
-        return _run(db, lambda twin: page(twin, skip_unreadable=skip_unreadable))
-
-    def count(
-        self, db: Database | ReadTransaction, *, begin: RecordKey | None = None, end: RecordKey | None = None
-    ) -> int:
-        """Count the records that `page` selects. A node scans their keys."""
-        return _run(db, lambda twin: self._logic.count(twin, begin=begin, end=end))
 
     def drop_index(self, db: Database, *fields: str) -> bool:
         """
@@ -210,8 +252,10 @@ class Table[R]:
         return Commits(feed, db._thread)  # noqa: SLF001 - of this package
 
 
-class Index[R]:
+class Index[R](_Ranges[R]):
     """An index of a `Table`. Until ``prepare`` has filled it, its reads raise `NotPreparedError`."""
+
+    _logic: AsyncIndex[R]
 
     def __init__(self, logic: AsyncIndex[R]) -> None:
         self._logic = logic
@@ -220,40 +264,14 @@ class Index[R]:
         """Return the record that has these values in a unique index, or None."""
         return _run(db, lambda twin: self._logic.get(twin, *values))
 
-    def page(
-        self,
-        db: Database | ReadTransaction,
-        *values: object,
-        begin: object = None,
-        end: object = None,
-        reverse: bool = False,
-        limit: int = 100,
-        after: str | None = None,
-        skip_unreadable: bool = False,
-    ) -> Page[R]:
-        """
-        Return the records whose first fields have these values, in the order of the index and then of their keys.
-
-        Args:
-            db: A database, a transaction, or its ``snapshot``.
-            *values: Values for the first fields of the index. Without any, all records are selected.
-            begin: The lower bound of the next field, inclusive.
-            end: The upper bound of the next field, exclusive.
-            reverse: Begin with the last record.
-            limit: The maximum number of records, up to 10,000.
-            after: The `Page.cursor` of an earlier page, of either direction. Any other text raises `CursorError`.
-            skip_unreadable: List the unreadable records in `Page.unreadable`, instead of raising for the first.
-        """
-        page = functools.partial(self._logic.page, begin=begin, end=end, reverse=reverse, limit=limit, after=after)
-        return _run(db, lambda twin: page(twin, *values, skip_unreadable=skip_unreadable))
-
-    def count(self, db: Database | ReadTransaction, *values: object, begin: object = None, end: object = None) -> int:
-        """Count the records that `page` selects. A node scans their entries."""
-        return _run(db, lambda twin: self._logic.count(twin, *values, begin=begin, end=end))
-
     def drop(self, db: Database) -> bool:
         """Delete this index from the database, and return whether it was there. The next ``prepare`` fills it anew."""
         return _run(db, self._logic.drop)
+
+
+def _records_of[R](db: Database | ReadTransaction, steps: Steps[R]) -> Iterator[R]:
+    while not steps.is_over:
+        yield from _run(db, lambda twin: next_records(twin, steps))
 
 
 def _run[T](db: Database | ReadTransaction, call: Callable[[Any], Coroutine[Any, Any, T]]) -> T:

@@ -111,7 +111,7 @@ async def test_batch_takes_as_many_requests_as_one_record(site):
 
 
 def test_list_index_finds_a_record_once_by_each_of_its_items(db):
-    """An empty list has no entry. Without a value of the list, records would repeat."""
+    """An empty list has no entry."""
     issues, _, by_tag = tracker(db)
     issues.put_many(db, [Issue(1, tags=["bug", "ui", "bug"], rank=2), Issue(2, tags=["bug"], rank=1), Issue(3)])
     assert (ids(by_tag.page(db, "bug")), ids(by_tag.page(db, "bug", begin=2)), by_tag.count(db, "bug")) == (
@@ -123,8 +123,7 @@ def test_list_index_finds_a_record_once_by_each_of_its_items(db):
     issues.update(db, 1, lambda issue: replace(issue, tags=["ui", "new"]))
     assert [ids(by_tag.page(db, tag)) for tag in ("bug", "ui", "new")] == [[2], [1], [1]]
     assert len([*db.keys(("issue", "index"))]) == 3
-    with pytest.raises(TypeError, match="needs a value of its list"):
-        by_tag.page(db)
+    assert ids(by_tag.page(db)) == [2, 1]
 
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)

@@ -426,10 +426,10 @@ def test_stored_format_is_the_documented_one(db):
     spec = {"fields": ["number"], "unique": True, "defaults": [], "filled": True}
     assert indexes[0] == spec
 
-    db.set(("order", "definition"), json.dumps({"format": 3}))
+    db.set(("order", "definition"), json.dumps({"format": 4}))
     calls = [orders.prepare, orders.page, orders.count, by_number.page, lambda db: orders.get(db, 0)]
     for call in [*calls, lambda db: orders.put(db, Order(1))]:
-        with pytest.raises(kvorum.InvalidRequestError, match="has format 3"):
+        with pytest.raises(kvorum.InvalidRequestError, match="has format 4"):
             call(db)
 
 
