@@ -12,9 +12,12 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client._calls.batches import look_up
 from kvorum_client._calls.watch import watch_request
-from kvorum_client._transactions.overlay import DEFAULT_FAMILY, ConflictSet
+from kvorum_client._transactions.memory import BYTES_MAX, UNREAD, Memory, size_of
+from kvorum_client._transactions.overlay import DEFAULT_FAMILY, ConflictSet, family_name
 from kvorum_client.errors import ConflictError, KvorumError
 
 if TYPE_CHECKING:
@@ -22,7 +25,8 @@ if TYPE_CHECKING:
 
     from kvorum_client._calls.calls import Caller
     from kvorum_client._transactions.contention import Contender
-    from kvorum_client._transactions.overlay import Read
+    from kvorum_client._transactions.memory import Page, Values
+    from kvorum_client._transactions.overlay import PageRequest, Read
 
 type OnRead = Callable[[Literal["wait", "resume"]], None]
 type OnFailure = Callable[[KvorumError], Awaitable[bool]]
@@ -66,6 +70,9 @@ class Reader:
         self.is_unconfirmed = False
         """Whether it did, and neither a quorum nor the commit has vouched for the reads since."""
         self._is_outdated = self._has_unchecked_reads = False
+        self._memory: Memory | None = None
+        self.wants_ttls = False
+        """Whether reads of the default family also fetch TTLs, where a request can."""
 
     async def fix_version(self) -> int:
         """Return the read version; ask for one if there is none yet."""
@@ -127,8 +134,73 @@ class Reader:
 
     async def stored(self, key: bytes, family: str | None) -> bytes | None:
         """The value of a key at the read version."""
-        reply = await self.read("snapshotGet", {"key": key, "column_family": family}, family)
-        return reply.value if reply is not None and reply.found else None
+        if (value := self._recent().values[family_name(family)].get(key, UNREAD)) is UNREAD:
+            reply = await self.read("snapshotGet", {"key": key, "column_family": family}, family)
+            value = reply.value if reply is not None and reply.found else None
+            self._remember(family, {key: value})
+        return value
+
+    async def stored_many(self, keys: list[bytes], family: str | None, *, keys_only: bool) -> Values:
+        """The values of some keys at the read version. With ``keys_only`` they may be empty."""
+        known = self._recent().recall(family_name(family), keys, keys_only=keys_only)
+        if not (asked := [key for key in keys if key not in known]):
+            return known
+        with_ttl = self.wants_ttls and not family
+        results = await look_up(
+            self.read, asked, {"column_family": family, "keys_only": keys_only, "with_ttl": with_ttl}
+        )
+        found = [(UNREAD if keys_only else each.value or b"") if each.found else None for each in results]
+        values = dict(zip(asked, found, strict=True))
+        ttls = {key: each.ttl_ms for key, each in zip(asked, results, strict=True) if each.found} if with_ttl else None
+        self._remember(family, values, ttls)
+        return known | values
+
+    async def stored_page(self, asked: PageRequest, family: str | None, *, reverse: bool, keys_only: bool) -> Page:
+        """A part of a range at the read version. With ``keys_only`` its values are empty."""
+        if page := self._recent().pages.get(request := (asked, family, reverse, keys_only)):
+            return page
+        fields: dict[str, object] = {"begin_key": asked.begin, "end_key": asked.end, "limit": asked.limit}
+        fields |= {"reverse": reverse or None, "column_family": family}
+        if with_ttl := self.wants_ttls and not (family or keys_only or self.version is None):  # getRange tells none
+            fields["with_lifetimes"] = True
+        if (reply := await self.read("getKeys" if keys_only else "snapshotGetRange", fields, family)) is None:
+            return {}, None
+        values: Values = dict.fromkeys(reply.keys, UNREAD) if keys_only else {p.key: p.value for p in reply.key_values}
+        page, ttls = (values, reply.next_key if reply.has_more else None), None
+        if with_ttl and reply.lifetimes is not None:
+            ttls = dict.fromkeys(values) | {reply.key_values[each.index].key: each.ttl_ms for each in reply.lifetimes}
+        if memory := self._remember(family, values, ttls, keys_only=keys_only):
+            memory.pages[request] = page
+        return page
+
+    def known_ttl(self, key: bytes) -> float | None:
+        """See `Memory.ttl`."""
+        return self._recent().ttl(key, the_loop().time())
+
+    def _recent(self, room: int = 0) -> Memory:
+        now = the_loop().time()
+        if (memory := self._memory) is None or now > memory.ends_at or room > memory.room:
+            memory = self._memory = Memory(now)
+        return memory
+
+    def _remember(
+        self,
+        family: str | None,
+        values: Values,
+        ttls: dict[bytes, int | None] | None = None,
+        *,
+        keys_only: bool = False,
+    ) -> Memory | None:
+        if (size := size_of(values)) > BYTES_MAX:
+            return None
+        memory = self._recent(size)
+        memory.room -= size
+        known = memory.values[family_name(family)]
+        known |= {key: UNREAD for key in values if key not in known} if keys_only else values
+        if ttls:
+            now = the_loop().time()
+            memory.ttls |= {key: (left_ms, now) for key, left_ms in ttls.items()}
+        return memory
 
     async def begin_read(self, read: Read) -> None:
         """Note what the transaction depends on; the first of it may have to wait for others of this client."""
@@ -184,6 +256,8 @@ class Reader:
             problem = ConflictError("what this transaction has read may have been written since; start it again")
             self._is_outdated, self.failure = True, self.failure or problem
             raise problem
+        if version != self.version:  # a page may reach beyond the conflict set
+            self._memory = None
         self.version, self.is_unconfirmed = version, False
         self._caller.news += 1
 

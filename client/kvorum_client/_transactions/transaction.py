@@ -27,7 +27,7 @@ from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, 
 from kvorum_client._base.counters import _IF_JSON, NotACounterError, _CounterError, as_amount, incremented
 from kvorum_client._base.inline import on_loop
 from kvorum_client._base.interrupts import is_interrupt
-from kvorum_client._calls.batches import commit, look_up, operation, times_left
+from kvorum_client._calls.batches import commit, operation, times_left
 from kvorum_client._connections.wire import new_struct, struct_type
 from kvorum_client._transactions.increments import first_failing, quieted
 from kvorum_client._transactions.overlay import (
@@ -85,6 +85,7 @@ class Transaction:
     - The commit applies all writes once, at one version, or none of them.
     - Transactions are serializable: the commit raises `ConflictError` if anything that was read has been written since.
       Reads through `snapshot` are exempt.
+    - Reading a key or a range again takes no request. Up to 8 MiB of reads are remembered, for ten seconds.
     - A failed read makes the commit fail with the same error, even if the caller caught the error.
     - A transaction commits once. A second `commit`, even a concurrent one, raises `TransactionClosedError` and changes
       nothing.
@@ -283,6 +284,14 @@ class Transaction:
         self._must_be_open()
         return await times_left(self._reader.ask, as_keys(keys), {"consistency": "read_index"})
 
+    async def _with_ttls[T](self, reads: Awaitable[T]) -> T:
+        """Have some reads fetch TTLs too, for `Reader.known_ttl`. A store in this process is quicker without."""
+        self._reader.wants_ttls = not getattr(self.caller, "reads_store", False)
+        try:
+            return await reads
+        finally:
+            self._reader.wants_ttls = False
+
     async def read_keys(
         self, given: Iterable[Data], family: str | None, *, keys_only: bool, conflict: bool = True
     ) -> list[bytes | None]:
@@ -295,10 +304,9 @@ class Transaction:
         if asked := [key for key in dict.fromkeys(keys) if key not in values]:
             for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._reader.begin_read((name, key, key + b"\x00"))
-            results = await look_up(self._reader.read, asked, {"column_family": family, "keys_only": keys_only})
+            values |= await self._reader.stored_many(asked, family, keys_only=keys_only)
             if conflict:
                 self._reader.conflicts.add_keys(name, asked)
-            values.update(zip(asked, _values_found(results), strict=True))
         for key, operations in pending.items():
             values[key] = operations.over(values[key])
         return [*map(values.__getitem__, keys)]
@@ -380,19 +388,7 @@ class Transaction:
         if conflict:
             await self._reader.begin_read((name, begin, stop))
         while (page := read.next_page()) is not None:
-            fields: dict[str, object] = {
-                "begin_key": page.begin,
-                "end_key": page.end,
-                "limit": page.limit,
-                "reverse": reverse or None,
-                "column_family": family,
-            }
-            reply = await self._reader.read("getKeys" if keys_only else "snapshotGetRange", fields, family)
-            if reply is None:
-                read.feed((), None)
-                continue
-            pairs = ((key, b"") for key in reply.keys) if keys_only else ((p.key, p.value) for p in reply.key_values)
-            read.feed(pairs, reply.next_key if reply.has_more else None)
+            read.feed(*await self._reader.stored_page(page, family, reverse=reverse, keys_only=keys_only))
         if conflict:
             self._reader.conflicts.add_range(name, read.read_begin, read.read_end)
         return read.pairs
@@ -785,10 +781,6 @@ class SnapshotReads:
         await self._transaction.before_unchecked_read()
         read = self._transaction.read_range
         return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
-
-
-def _values_found(results: list[Any]) -> list[bytes | None]:
-    return [(each.value or b"") if each.found else None for each in results]
 
 
 def _number(name: str, number: object) -> bytes:

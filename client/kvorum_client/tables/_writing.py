@@ -29,6 +29,8 @@ class Write(NamedTuple):
     ttl_s: float | None = None
     keeps_ttl: bool = False
     """Whether the record and the entries that stay keep their own end. ``ttl_s`` is then for new entries."""
+    is_lasting: bool = False
+    """Whether the record has no end, neither before nor after. Then the unique entries that stay need no write."""
 
 
 class _Move(NamedTuple):
@@ -66,8 +68,13 @@ async def _read_holders(tr: Transaction, moves: list[_Move], holders: Holders) -
 
 
 def _planned(place: Place, spec: Spec, write: Write) -> _Move:
+    """An entry that stays is set again, so that it ends with its record. One that does so anyway is left alone."""
+    old = place.possible_entries(spec, write.key, write.old)
     new = {} if write.new is None else place.entries(spec, write.key, write.new)
-    return _Move(spec, write, place.possible_entries(spec, write.key, write.old), new)
+    if spec.filled and (write.keeps_ttl or (write.is_lasting and spec.unique)):
+        for entry in old.keys() & new.keys():
+            del old[entry], new[entry]
+    return _Move(spec, write, old, new)
 
 
 def _freed(move: _Move, holders: Holders) -> Iterator[tuple[bytes, bytes | None]]:
@@ -99,14 +106,12 @@ async def forget_orphans(
 
 
 def _taken(place: Place, move: _Move, holders: Holders) -> Iterator[tuple[bytes, bytes]]:
-    """An entry is also set if it stays, so that it ends with its record."""
     spec, write, old, new = move
     own = pointer(write.key)
     for entry in new:
         if (holder := holders.get(entry) or own) == own:
             holders[entry] = own
-            if not (write.keeps_ttl and spec.filled and entry in old):
-                yield entry, own
+            yield entry, own
         elif spec.filled or entry not in old:  # else the duplicate is older than the index, and the filling reports it
             raise place.duplicate(spec.fields, pointed(holder), write.key)
 
@@ -124,7 +129,7 @@ def _send(
             deleted.append(entry)
         else:
             tr.compare_and_clear(entry, own)
-    for key, _, row, ttl_s, keeps_ttl in writes:
+    for key, _, row, ttl_s, keeps_ttl, _ in writes:
         if row is None:
             deleted.append(place.records + key)
         elif keeps_ttl:
@@ -139,7 +144,14 @@ def _send(
 async def times_left(tr: Transaction, records: list[bytes]) -> list[float | None]:
     """The TTL that ends with each record, or None. The caller makes the commit conflict if a record changes."""
     shortest, longest, _ = KEY_TTL
-    return [None if left == math.inf else min(max(left or 0, shortest), longest) for left in await tr.ttl_many(records)]
+    lefts = [*map(tr._reader.known_ttl, records)]  # noqa: SLF001 - of this package
+    lefts = await tr.ttl_many(records) if None in lefts else lefts
+    return [None if left == math.inf else min(max(left or 0, shortest), longest) for left in lefts]
+
+
+def lasts(tr: Transaction, record: bytes) -> bool:
+    """Whether the transaction has read that a record has no end, and has not written it since."""
+    return tr._reader.known_ttl(record) == math.inf and not tr.written(record)[0]  # noqa: SLF001 - of this package
 
 
 async def keeping_ttl(tr: Transaction, place: Place, write: Write) -> Write:

@@ -190,6 +190,7 @@ class _StoreCaller(DirectCaller):
         super().__init__(*arguments, **options)
         self._node = node
         self.holds_up_node = is_thread_of_node
+        self.reads_store = self._observer is None
 
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
@@ -199,7 +200,7 @@ class _StoreCaller(DirectCaller):
             is_for_store = _are_few_values(fields)
         else:
             is_for_store = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
-        if is_for_store and not fields.get("column_family") and self._observer is None:
+        if is_for_store and not fields.get("column_family") and self.reads_store:
             return self._read(name, fields, options)
         if self._methods[name][1] is CallKind.WRITE and may_be_patched():
             return self._write_under_patch(name, fields, options)
