@@ -44,6 +44,24 @@ class Row(_Base):
     lines: Mapped[list[Line]] = mapped_column(_Lines)
 
 
+class _TenantsBase(DeclarativeBase):
+    """Keeps its table out of `Orm.prepare`."""
+
+
+class TenantRow(_TenantsBase):
+    """An `Order` with a key of two fields, and one index."""
+
+    __tablename__ = "tenants"
+    __table_args__ = (Index("tenants_by_time", "customer", "at"),)
+
+    customer: Mapped[str] = mapped_column(primary_key=True)
+    id: Mapped[int] = mapped_column(primary_key=True, autoincrement=False)
+    number: Mapped[str]
+    at: Mapped[datetime] = mapped_column(DateTime(timezone=True))
+    state: Mapped[str]
+    lines: Mapped[list[Line]] = mapped_column(_Lines)
+
+
 def _make_durable(connection: Any, _: object) -> None:
     cursor = connection.cursor()
     cursor.execute("PRAGMA journal_mode=WAL")
@@ -88,6 +106,22 @@ class Orm:
         """Store new records in one commit."""
         return self._do(lambda session: session.add_all([Row(**order) for order in orders]))
 
+    def load_tenants(self, original: list[Fields], names: list[str]) -> Any:
+        """Make a second table, with a key of two fields. Each name gets a copy of the original records."""
+        copy = text(
+            "INSERT INTO tenants (customer, id, number, at, state, lines) "
+            "SELECT :name, id, number, at, state, lines FROM original"
+        )
+
+        def load(session: Session) -> None:
+            TenantRow.metadata.create_all(session.connection())
+            session.add_all([TenantRow(**order) for order in original])
+            session.flush()
+            session.execute(text("CREATE TEMPORARY TABLE original AS SELECT * FROM tenants"))
+            session.execute(copy, [{"name": name} for name in names])
+
+        return self._do(load)
+
     def analyze(self) -> Any:
         """Give the planner its statistics."""
         return self._execute("ANALYZE")
@@ -107,6 +141,23 @@ class Orm:
     def page(self, customer: str, limit: int) -> Any:
         """The newest records of a customer."""
         return self._all(select(Row).where(Row.customer == customer).order_by(Row.at.desc()).limit(limit))
+
+    def tenant_page(self, name: str, limit: int) -> Any:
+        """A tenant's records with the highest ids."""
+        return self._all(select(TenantRow).where(TenantRow.customer == name).order_by(TenantRow.id.desc()).limit(limit))
+
+    def items(self, end: str) -> Any:
+        """Iterate over the records of the tenants before this one, and add up their ids."""
+        query = select(TenantRow).where(TenantRow.customer < end).order_by(TenantRow.customer, TenantRow.id)
+        return self._do(lambda session: sum(row.id for row in session.scalars(query.execution_options(yield_per=1000))))
+
+    def delete_range(self, end: str) -> Any:
+        """Delete the records of the tenants before this one; how many existed."""
+        return self._do(lambda session: session.execute(delete(TenantRow).where(TenantRow.customer < end)).rowcount)
+
+    def count_tenants(self) -> Any:
+        """The number of all tenants' records."""
+        return self._one(select(func.count()).select_from(TenantRow))
 
     def scan(self, first: int, limit: int) -> Any:
         """The records from a key on."""
@@ -135,6 +186,17 @@ class Orm:
             row = session.get_one(Row, key, with_for_update=True)
             row.state = state
             return row
+
+        return self._do(change)
+
+    def change_ten(self, states: dict[int, str]) -> Any:
+        """Read the records of ascending keys, and give each its new state, in one transaction. Give them."""
+
+        def change(session: Session) -> list[Row]:
+            rows = [*session.scalars(select(Row).where(Row.id.in_(states)).order_by(Row.id).with_for_update())]
+            for row in rows:
+                row.state = states[row.id]
+            return rows
 
         return self._do(change)
 

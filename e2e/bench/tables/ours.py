@@ -1,10 +1,18 @@
 """The calls on a table of kvorum. With asyncio, each returns what is still to be awaited."""
 
+import asyncio
+from collections.abc import AsyncIterator
 from dataclasses import replace
-from typing import Any
+from functools import partial
+from itertools import batched
+from typing import Any, Final
 
 import kvorum
-from bench.tables.records import Fields, Order
+from bench.tables.records import ORIGINAL, Fields, Order
+from kvorum_client.toolkit import Bridge
+
+COPIES_OF_A_COMMIT: Final = 5
+COMMITS_AT_ONCE: Final = 4
 
 
 class Tables:
@@ -18,6 +26,9 @@ class Tables:
         self._by_number = self._orders.index("number", unique=True)
         self._by_customer = self._orders.index("customer", "at")
         self._by_state = self._wider.index("state", "at")
+        self._kind = kind
+        self._tenants: Any = None
+        """Defined only when it is loaded, because an earlier client may lack such keys."""
 
     def prepare(self) -> Any:
         """Make the table, if it is missing."""
@@ -26,6 +37,14 @@ class Tables:
     def load(self, orders: list[Fields]) -> Any:
         """Store new records in one commit."""
         return self._orders.put_many(self._db, [Order(**order) for order in orders])
+
+    def load_tenants(self, original: list[Fields], names: list[str]) -> Any:
+        """Make a second table, with a key of two fields. Each name gets a copy of the original records."""
+        self._tenants = _of_tenants(self._kind)
+        if self._is_async:
+            return _load_tenants(self._db, original, names)
+        bridge = Bridge(self._db)
+        return bridge.call(_load_tenants(bridge.db, original, names))
 
     def get(self, key: int) -> Any:
         """One record."""
@@ -42,6 +61,23 @@ class Tables:
     def page(self, customer: str, limit: int) -> Any:
         """The newest records of a customer."""
         return self._by_customer.page(self._db, customer, reverse=True, limit=limit)
+
+    def tenant_page(self, name: str, limit: int) -> Any:
+        """A tenant's records with the highest ids."""
+        return self._tenants.page(self._db, name, reverse=True, limit=limit)
+
+    def items(self, end: str) -> Any:
+        """Iterate over the records of the tenants before this one, and add up their ids."""
+        orders = self._tenants.items(self._db, end=end)
+        return _sum_of_ids(orders) if self._is_async else sum(order.id for order in orders)
+
+    def delete_range(self, end: str) -> Any:
+        """Delete the records of the tenants before this one; how many existed."""
+        return self._tenants.delete_range(self._db, end=end)
+
+    def count_tenants(self) -> Any:
+        """The number of all tenants' records."""
+        return self._tenants.count(self._db)
 
     def scan(self, first: int, limit: int) -> Any:
         """The records from a key on."""
@@ -62,6 +98,24 @@ class Tables:
     def update(self, key: int, state: str) -> Any:
         """Change one field, and give the record."""
         return self._orders.update(self._db, key, lambda order: replace(order, state=state))
+
+    def change_ten(self, states: dict[int, str]) -> Any:
+        """Read the records of ascending keys, and put each with its new state, in one transaction. Give them."""
+
+        def changed(orders: list[Order]) -> list[Order]:
+            return [replace(order, state=states[order.id]) for order in orders]
+
+        def change(tr: Any) -> list[Order]:
+            for order in (orders := changed(self._orders.get_many(tr, [*states]))):
+                self._orders.put(tr, order)
+            return orders
+
+        async def change_async(tr: Any) -> list[Order]:
+            for order in (orders := changed(await self._orders.get_many(tr, [*states]))):
+                await self._orders.put(tr, order)
+            return orders
+
+        return self._db.run(change_async if self._is_async else change)
 
     def insert(self, order: Fields) -> Any:
         """Store a new record."""
@@ -111,3 +165,37 @@ class Tables:
     def close(self) -> Any:
         """End the connections."""
         return self._db.close()
+
+
+def _of_tenants(kind: Any) -> Any:
+    table = kind("tenants", Order, key=("customer", "id"))
+    table.index("customer", "at")
+    return table
+
+
+async def _load_tenants(db: Any, original: list[Fields], names: list[str]) -> None:
+    """Copying the stored pairs under other names is much quicker than making them from records."""
+    table, plain = _of_tenants(kvorum.AsyncTable), db.with_codec("bytes")
+    await table.prepare(db)
+    await table.put_many(db, [Order(**order) for order in original])
+    stored = [(db.space.pack(key), value) async for key, value in plain.items("tenants") if ORIGINAL in key]
+    commits, old = batched(names, COPIES_OF_A_COMMIT, strict=False), ORIGINAL.encode()
+
+    async def copy(tr: Any, some: tuple[str, ...]) -> None:
+        for new in map(str.encode, some):
+            in_pointers = old.hex().encode(), new.hex().encode()
+            for key, value in stored:
+                tr.set(key.replace(old, new), value.replace(old, new).replace(*in_pointers))
+
+    async def commit_in_turn() -> None:
+        for some in commits:
+            await db.client.run(partial(copy, some=some))
+
+    await asyncio.gather(*(commit_in_turn() for _ in range(COMMITS_AT_ONCE)))
+
+
+async def _sum_of_ids(orders: AsyncIterator[Order]) -> int:
+    total = 0
+    async for order in orders:
+        total += order.id
+    return total

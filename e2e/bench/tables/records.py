@@ -7,6 +7,8 @@ from typing import Any, Final
 
 BEGIN: Final = datetime(2030, 1, 1, tzinfo=UTC)
 PER_CUSTOMER: Final = 100
+ORIGINAL: Final = "tenant-original"
+"""The tenant whose records all others get copies of. Its name is as long as theirs, and sorts behind them."""
 
 Fields = dict[str, Any]
 """What a side makes its own kind of record from."""
@@ -37,6 +39,11 @@ class Order:
 NAMES: Final = [field.name for field in fields(Order)]
 
 
+def tenant(number: int) -> str:
+    """The name of a customer in the table whose key is the customer and the id."""
+    return f"tenant-{number:08}"
+
+
 def fields_of(record: object) -> Fields:
     """Of a record of either side. SQLite forgets the time zone."""
     found = {name: getattr(record, name) for name in NAMES}
@@ -50,6 +57,10 @@ class Model:
         self._lines = [Line(f"sku-{n:06}", f"An article with the number {n}", n % 5, 9.5 + n) for n in range(lines)]
         self.changes: dict[int, int] = {}
         """How often an order was changed."""
+
+    def of_tenant(self, name: str, keys: Iterable[int]) -> list[Fields]:
+        """A tenant's records, which never change."""
+        return [order | {"customer": name, "state": "open"} for order in self.orders(keys)]
 
     def order(self, key: int) -> Fields:
         """As it is now."""

@@ -7,17 +7,19 @@ import random
 import re
 import time
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+import kvorum_client
 from bench.clusters import BenchError
 from bench.tables.ours import Tables
-from bench.tables.records import PER_CUSTOMER, Model, fields_of
+from bench.tables.records import ORIGINAL, PER_CUSTOMER, Model, fields_of, tenant
 
 PAGE, BATCH, DELETED_BATCHES = 20, 500, 10
+WRITES: Final = frozenset({"put", "update", "change_ten", "insert", "delete"})
 WARM_UP: Final = 20
 """Calls before each round, which do not count."""
 
@@ -47,6 +49,7 @@ class Side:
 
     def __init__(self, url: str, options: argparse.Namespace) -> None:
         self._records: int = options.records
+        self._tenants = self._records // PER_CUSTOMER
         self._calls: int = options.calls
         self._model, self._random = Model(options.lines), random.Random(0)
         self._inserted: deque[int] = deque()
@@ -90,6 +93,13 @@ class Side:
             self._once(self._store.analyze)
         return taken
 
+    def load_tenants(self) -> None:
+        """Store as many records in the table of tenants, and those of the original."""
+        original = self._model.of_tenant(ORIGINAL, range(PER_CUSTOMER))
+        self._once(partial(self._store.load_tenants, original, [*map(tenant, range(self._tenants))]))
+        if not isinstance(self._store, Tables):
+            self._once(self._store.analyze)
+
     def repeat(self, name: str) -> float:
         """A round of one kind of call."""
         calls = (self._call(name, self._random.randrange(self._records)) for _ in range(WARM_UP + self._calls))
@@ -98,7 +108,7 @@ class Side:
 
     def _call(self, name: str, key: int) -> Call:
         make = getattr(self._store, name)
-        arguments, expected = (self._write if name in {"put", "update", "insert", "delete"} else self._read)(name, key)
+        arguments, expected = (self._write if name in WRITES else self._read)(name, key)
         return Call(partial(make, *arguments), expected)
 
     def _read(self, name: str, key: int) -> tuple[list[object], object]:
@@ -114,6 +124,9 @@ class Side:
                 return [order["number"]], order
             case "page":
                 return [order["customer"], PAGE], self._model.orders(of_customer[::-1][:PAGE])
+            case "tenant_page":
+                owner = tenant(key // PER_CUSTOMER)
+                return [owner, PAGE], self._model.of_tenant(owner, range(PER_CUSTOMER)[::-1][:PAGE])
             case "count":
                 return [order["customer"]], len(of_customer)
         return [], None
@@ -125,6 +138,9 @@ class Side:
             case "update":
                 order = self._model.change(key)
                 return [key, order["state"]], order
+            case "change_ten":
+                orders = [*map(self._model.change, sorted(self._random.sample(range(self._records), 10)))]
+                return [{order["id"]: order["state"] for order in orders}], orders
             case "insert":
                 self._inserted.append(new := self._records + len(self._inserted))
                 return [self._model.order(new)], None
@@ -156,6 +172,17 @@ class Side:
         self._once(self._store.count_all, self._records - batches[-1].stop)
         return taken
 
+    def items(self) -> float:
+        """Iterate over all tenants but the original, in one call."""
+        ids = self._tenants * sum(range(PER_CUSTOMER))
+        return self._once(partial(self._store.items, ORIGINAL), ids) / self._records
+
+    def delete_range(self) -> float:
+        """Delete all tenants but the original, in one call."""
+        taken = self._once(partial(self._store.delete_range, ORIGINAL), self._records) / self._records
+        self._once(self._store.count_tenants, PER_CUSTOMER)
+        return taken
+
     def fill(self) -> float:
         """Add an index."""
         taken = self._once(self._store.fill) / self._records
@@ -163,8 +190,9 @@ class Side:
         return taken
 
     def peak_mib(self) -> float:
-        """The most memory that this process has had."""
+        """The most memory that this process has had since the last such call."""
         status = Path("/proc/self/status").read_text(encoding="utf-8")
+        Path("/proc/self/clear_refs").write_text("5", encoding="utf-8")
         return int(re.findall(r"VmHWM:\s+(\d+)", status)[0]) / 1024
 
     def close(self) -> None:
@@ -185,8 +213,10 @@ def _kind(url: str) -> Any:
 _sides: list[Side] = []
 
 
-def begin(url: str, options: argparse.Namespace) -> None:
-    """Make this process a side."""
+def begin(url: str, options: argparse.Namespace, packages: Sequence[str]) -> None:
+    """Make this process a side. If folders are given, the client must come from one of them."""
+    if packages and not kvorum_client.__file__.startswith(tuple(packages)):
+        raise BenchError(f"the earlier client was imported from {kvorum_client.__file__}")
     _sides.append(Side(url, options))
 
 

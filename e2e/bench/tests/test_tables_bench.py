@@ -19,6 +19,7 @@ def loaded(request, tmp_path, monkeypatch):
     monkeypatch.setattr(side.gc, "freeze", lambda: None)
     made = side.Side(f"file:{tmp_path}?timeout=120", Namespace(records=100, lines=2, calls=2, asyncio=request.param))
     made.load()
+    made.load_tenants()
     yield made
     made.close()
 
@@ -37,3 +38,10 @@ def test_lost_write_ends_the_run(loaded, monkeypatch):
 
     with pytest.raises(BenchError, match="scan"):
         loaded.scan()
+
+
+def test_copied_tenants_make_a_sound_table(loaded):
+    """They are copied as stored pairs, beside the table's own calls."""
+    store = loaded._store
+    loaded._once(store.count_tenants, 200)
+    loaded._once(lambda: store._tenants.check(store._db), [])
