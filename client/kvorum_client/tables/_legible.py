@@ -36,27 +36,28 @@ class IndexEntry(NamedTuple):
 
     def __str__(self) -> str:
         values = ", ".join(f"{field}={value}" for field, value in self.values.items())
-        return f"record {show_value(unpack(self.record)[-1])}: {values}"
+        key = [*map(show_value, unpack(self.record.removeprefix(self.table))[1:])]
+        return f"record {key[0]}: {values}" if len(key) == 1 else f"record ({', '.join(key)}): {values}"
 
 
 def entry_of(key: bytes, value: bytes) -> IndexEntry | None:
     """None unless they have the form of an entry. Only a definition tells whether there is such a table."""
     try:
-        elements, (record,) = unpack(key), unpack(pointed(value))
+        elements, record = unpack(key), unpack(pointed(value))
     except ValueError:
         return None
     for at in range(1, len(elements)):
         match elements[at:]:
-            case ("index" | "unique", str(names), *rest) if names.isprintable():
+            case ("index" | "unique", str(names), *rest) if record and names.isprintable():
                 fields = names.split(",")
-                if len(rest) >= len(fields) and rest[len(fields) :] in ([], [record]):
+                if len(rest) >= len(fields) and rest[len(fields) :] in ([], [*record]):
                     values = dict(zip(fields, map(show_value, rest), strict=False))
-                    return IndexEntry(table := pack(elements[:at]), pack(("record", record), table), values)
+                    return IndexEntry(table := pack(elements[:at]), pack(("record", *record), table), values)
     return None
 
 
 def show_value(element: object) -> str:
-    """A record's key, or an unpacked sort key, on one line."""
+    """A field of a record's key, or an unpacked sort key, on one line."""
     if isinstance(element, tuple):
         with contextlib.suppress(ValueError, TypeError, LookupError, ArithmeticError):
             return _show_nested(*element)

@@ -83,5 +83,5 @@ def _is_of_table(value: bytes) -> bool:
     """Whether it has the form of a record, or of a pointer to one."""
     with contextlib.suppress(ValueError):
         if value.startswith(b'"'):
-            return len(unpack(bytes.fromhex(value[1:-1].decode()))) == 1
+            return bool(unpack(bytes.fromhex(value[1:-1].decode())))
     return b',"$sort":{' in value

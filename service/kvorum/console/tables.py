@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from kvorum_client.tables._stored import Definition, Spec
 
 COLUMNS: Final = 6
-"""Fields of a record that are listed, unless its index has more."""
+"""Fields of a record that are listed, unless its key and its index have more."""
 CELL_CHARACTERS: Final = 80
 
 
@@ -36,13 +36,13 @@ async def page(question: Question) -> dict[str, Any]:
     span = Span(_stem(question, place, definition, spec), None, None).range()
     keys, has_more = await question.inspector.keys(max(span[0], question.hex("from")), span[1], version, PAGE_ROWS)
     rows, done = await _rows(question, place, spec, keys)
-    columns = [*dict.fromkeys([definition.key, *(name for row in rows for name in row["cells"])])]
-    shown = columns[: max(COLUMNS, 1 + len(spec.fields) if spec else 0)]
+    columns = [*dict.fromkeys([*place.key_fields, *(name for row in rows for name in row["cells"])])]
+    shown = columns[: max(COLUMNS, len({*place.key_fields, *(spec.fields if spec else ())}))]
     return {
         "version": version,
         "home": home_of(question),
         "path": tree.path_of_folder(folder, question.home),
-        "orders": _orders(definition),
+        "orders": _orders(place, definition),
         "columns": shown,
         "left_out": len(columns) - len(shown),
         "rows": [row | {"cells": [_cut(row["cells"].get(name, "")) for name in shown]} for row in rows],
@@ -62,13 +62,13 @@ async def _table(question: Question, folder: tree.Folder, version: int) -> tuple
     return invalid("There is no such table.")
 
 
-def _orders(definition: Definition) -> list[dict[str, Any]]:
+def _orders(place: Place, definition: Definition) -> list[dict[str, Any]]:
     """The key and each index, with the fields in which it finds records."""
 
     def typed(*fields: str) -> list[dict[str, str]]:
         return [{"name": name, "type": definition.types.get(name, "other")} for name in fields]
 
-    return [{"id": "", "fields": typed(definition.key), "filled": True}] + [
+    return [{"id": "", "fields": typed(*place.key_fields), "filled": True}] + [
         {"id": name.hex(), "fields": typed(*spec.fields), "unique": spec.unique, "filled": spec.filled}
         for name, spec in definition.indexes.items()
     ]
@@ -76,11 +76,11 @@ def _orders(definition: Definition) -> list[dict[str, Any]]:
 
 def _stem(question: Question, place: Place, definition: Definition, spec: Spec | None) -> bytes:
     """How the wanted keys begin. The argument ``v0`` has the text for the first field, and so on."""
-    stem, fields = (place.prefix + spec.name, spec.fields) if spec else (place.records, (definition.key,))
+    stem, fields = (place.prefix + spec.name, spec.fields) if spec else (place.records, place.key_fields)
     texts = [question.text(f"v{number}") for number in range(len(fields))]
     for field, text in zip(fields[: sum(map(bool, texts))], texts, strict=False):
         if not text:
-            invalid(f"This index sorts by {field} first, so that needs a value too.")
+            invalid(f"This {'index' if spec else 'key'} sorts by {field} first, so that needs a value too.")
         try:
             value: Any = read_value(text, definition.types.get(field, "other"))
             stem += sort_key(value) if spec else pack((value,))
@@ -99,7 +99,7 @@ async def _rows(
         packed, row = record.removeprefix(place.records), Row.decode(found.value)
         # As for a program, an entry counts only if its record has those values.
         if found.found and (not spec or not row or place.owns(spec, key, packed, row)):
-            cells = _cells({place.key_field: _key_text(packed)} | indexed, row)
+            cells = _cells(_key_cells(place.key_fields, packed) | indexed, row)
             rows.append({"id": key.hex(), "key": record.hex(), "cells": cells, "damaged": not row, **lifetime(found)})
     return rows, len(described)
 
@@ -113,8 +113,10 @@ async def _pointed_at(question: Question, place: Place, keys: list[bytes]) -> li
     return targets
 
 
-def _key_text(packed: bytes) -> str:
-    return " ".join(map(show_value, tree.elements_of(packed))) or packed.hex()
+def _key_cells(fields: tuple[str, ...], packed: bytes) -> dict[str, str]:
+    """A key that does not fit the fields comes from a plain write, and stands whole in the first cell."""
+    texts = [*map(show_value, tree.elements_of(packed))]
+    return dict(zip(fields, texts if len(texts) == len(fields) else [" ".join(texts) or packed.hex()], strict=False))
 
 
 def _cells(first: dict[str, str], row: Row | None) -> dict[str, str]:

@@ -11,8 +11,9 @@ from typer.testing import CliRunner
 
 import kvorum
 from kvorum.cli.commands import app
+from kvorum_client.toolkit import Bridge
 from kvorum_client.tuples import pack
-from tests.support.harness import Cluster, shared
+from tests.support.harness import KVORUM, Cluster, shared
 
 
 @dataclass
@@ -135,6 +136,48 @@ def test_other_keys_are_written(db, run, words):
     assert (run(*words).exit_code, by_customer.page(db).items) == (0, ORDERS)
 
 
+tenants = kvorum.Table("tenant", Order, key=("customer", "id"))
+tenants.index("number", unique=True), tenants.index("id")
+OF_TENANTS = [Order(1, "A-1", "ana"), Order(2, "A-2", "ana"), Order(1, "B-1", "record")]
+
+
+@pytest.fixture
+def filled_tenants(db):
+    tenants.prepare(db)
+    tenants.put_many(db, OF_TENANTS)
+
+
+@pytest.mark.usefixtures("filled_tenants")
+def test_record_with_two_key_fields_is_read_and_deleted(db, run):
+    """It is deleted only by its whole key, and never set."""
+    key, of_ana = "('tenant', 'record', 'ana', 2)", "('tenant', 'record', 'ana')"
+    assert json.loads(run("get", key).stdout)["number"] == "A-2"
+    listed = json.loads(run("range", "--prefix", of_ana, "-o", "json").stdout)
+    assert [each["value"]["number"] for each in listed] == ["A-1", "A-2"]
+    for words in (("set", key, "{}"), ("set", of_ana, "{}"), ("delete", "--prefix", of_ana)):
+        assert "table 'tenant'" in run(*words).stderr
+    assert (run("delete", of_ana).exit_code, tenants.page(db).items) == (0, OF_TENANTS)
+
+    assert [run("delete", each).exit_code for each in (key, "('tenant', 'record', 'record', 1)")] == [0, 0]
+
+    assert (tenants.page(db).items, tenants.check(db), db.count("tenant")) == (OF_TENANTS[:1], [], 4)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("filled_tenants")
+def test_table_with_two_key_fields_is_exported_and_imported(db, run, tmp_path):
+    """Whole, and then its changes. It goes into no table that exists."""
+    whole, changes, copy = str(tmp_path / "whole"), str(tmp_path / "changes"), db / "copy"
+    assert run("export", whole, "--subspace", "tenant").exit_code == 0
+    tenants.put(db, Order(2, "A-3", "ana"))
+    assert run("export", changes, "--subspace", "tenant", "--changes-since", whole).exit_code == 0
+
+    for file, expected in ((whole, OF_TENANTS), (changes, tenants.page(db).items)):
+        assert run("import", file, "--subspace", "tenant", path="shop/copy").exit_code == 0
+        assert (tenants.page(copy).items, tenants.check(copy)) == (expected, [])
+    assert "exists already" in " ".join(run("import", whole, "--subspace", "tenant", path="shop/copy").stderr.split())
+
+
 def on_a_terminal(node, *words, options="", code=0):
     screen, terminal = os.openpty()
     with os.fdopen(screen, "rb", buffering=0) as shown, os.fdopen(terminal, "wb") as output:
@@ -159,6 +202,28 @@ def test_entry_is_explained_only_to_people(node, db, run):
     assert sum("#" in line for line in lines) == 6
     assert json.loads(on_a_terminal(node, "get", entry, "-o", "json"))["value"] == "1501"
     assert (run("get", entry).stdout, "#" in run("range").stdout) == ('"1501"\n', False)
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("filled_tenants")
+def test_entry_names_all_fields_of_a_key(node, db):
+    """In a list, and in a watch."""
+    lines = on_a_terminal(node, "range", "--prefix", "tenant").splitlines()
+    comments = [line.partition("  # record ")[2] for line in lines if "#" in line]
+    assert comments[:3] == ['("ana", 1): id=1', '("record", 1): id=1', '("ana", 2): id=2']
+    assert comments[3:] == ['("ana", 1): number="A-1"', '("ana", 2): number="A-2"', '("record", 1): number="B-1"']
+
+    version = Bridge(db).call(db.db.client.transaction().get_read_version())
+    tenants.put(db, Order(7, "C-7", "cy"))
+    screen, terminal = os.openpty()
+    words = "watch", "('tenant', 'unique')", "--from-version", str(version), "--url", f"kvorum://{node}/shop"
+    with os.fdopen(screen) as shown, subprocess.Popen([*KVORUM, *words], stdout=terminal) as watch:
+        os.close(terminal)
+        try:
+            line = next(line for line in shown if "C-7" in line)
+        finally:
+            watch.kill()
+    assert line.endswith('# record ("cy", 7): number="C-7"\n')
 
 
 @pytest.mark.slow

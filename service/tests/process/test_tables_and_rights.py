@@ -57,3 +57,21 @@ async def test_values_tell_a_table_from_keys_that_are_named_like_one(make_cluste
         assert await db.count("search") == 2
         assert await exit_code(bo, "", "delete", "--prefix", "order") == 0
         assert await db.count("order") == 0
+
+
+@pytest.mark.slow
+async def test_entries_tell_a_table_with_several_key_fields(make_cluster, monkeypatch) -> None:
+    """Ana may read and write only the index."""
+    cluster, node = await started(make_cluster)
+    orders = kvorum.AsyncTable("order", Order, key=("customer", "id"))
+    by_id = orders.index("id")
+    ana = await user(node, "ana", "read order/index", "write order/index")
+    monkeypatch.setenv("KVORUM_TOKEN", await command(node, "access", "close"))
+
+    async with kvorum.connect_async(cluster.url) as db:
+        await orders.prepare(db)
+        await orders.put(db, Order(1, "ana"))
+        monkeypatch.setenv("KVORUM_TOKEN", ana)
+        words = "delete", "--prefix", "id", "--url", f"{cluster.url}/order/index"
+        assert "table 'order'" in (await asyncio.to_thread(harness.kvorum, *words)).stderr
+        assert (await by_id.page(db)).items == [Order(1, "ana")]

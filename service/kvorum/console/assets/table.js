@@ -47,14 +47,16 @@ function finder(order, { folder, index, ...typed }) {
 const cell = (text) => h("bdi.mono", { class: text.length > UNBROKEN_MAX && "long" }, text);
 
 function records(page, fields) {
-  const { columns, rows, next, left_out: leftOut } = page.data;
+  const { columns, orders, rows, next, left_out: leftOut } = page.data;
   if (!rows.length && next) return empty("No records on this page", "The next page may have some.");
   if (!rows.length) return fields.v0 ? empty("Nothing found", "A value must match whole, with its upper and lower case.") : empty("No records");
   const row = (each) => ({
     key: each.id,
     cells: [
-      [h("a", { href: link("key", { key: each.key }) }, cell(each.cells[0])), each.damaged && [" ", badge("critical", "damaged")]],
-      ...each.cells.slice(1).map((text) => text && cell(text)),
+      ...each.cells.map((text, place) => [
+        text && (place < orders[0].fields.length ? h("a", { href: link("key", { key: each.key }) }, cell(text)) : cell(text)),
+        place === 0 && each.damaged && [" ", badge("critical", "damaged")],
+      ]),
       lifetime(each, page),
     ],
   });

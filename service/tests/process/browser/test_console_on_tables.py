@@ -121,3 +121,28 @@ def test_stored_keys_say_that_they_are_a_table(ops, shop):
     ops.dialog.get_by_role("button", name="Delete").click()
     ops.shows("The table was deleted")
     assert shop.count() == 0
+
+
+@pytest.mark.extended
+def test_records_are_found_by_a_key_of_two_fields(visitor, root):
+    """Each field of the key leads to the record, and so does an entry."""
+    orders, db = kvorum.Table("order", Order, key=("customer", "id")), root / "shop"
+    orders.index("token", unique=True)
+    orders.prepare(db)
+    orders.put_many(db, [order(1, "bo"), order(2, "ana"), order(10, "ana")])
+    visitor.log_in("reader")
+    visitor.browse("shop")
+    visitor.follow("Table")
+    lists(visitor, '"ana"', 2, '"ana"', 10, '"bo"', 1)
+    find(visitor, customer="ana")
+    lists(visitor, '"ana"', 2, '"ana"', 10)
+    visitor.inspect("table-two-key-fields")
+    find(visitor, id="10")
+    lists(visitor, '"ana"', 10)
+    visitor.follow("10")
+    expect(visitor.value).to_contain_text('"total": "19.50"')
+
+    visitor.browse("shop", "order", "unique", "token")
+    visitor.follow(f'record ("bo", 1): token={UUID(int=1)}')
+    expect(visitor.value).to_contain_text('"total": "10.50"')
+    db.clear()

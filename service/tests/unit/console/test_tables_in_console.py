@@ -217,3 +217,66 @@ async def test_record_is_found_by_an_item_of_its_list(page, db) -> None:
         await table.put(db / "shop", each)
     assert [cells[:2] for cells in await listed(page, index=index)] == [["1", "7"], ["1", "10"], ["2", "10"]]
     assert await listed(page, "7", index=index) == [["1", "7", "[7, 10, 7]"]]
+
+
+@dataclass
+class Event:
+    number: str
+    customer: str
+    id: int
+
+
+@pytest.fixture
+async def events(db):
+    table = kvorum.AsyncTable("order", Event, key=("customer", "id"))
+    table.index("number", unique=True), table.index("id", "customer")
+    await table.prepare(db / "shop")
+    await table.put_many(db / "shop", [Event("C", "a", 2), Event("B", "a", 10), Event("A", "a\0b", 2)])
+
+
+EVENTS = [['"a"', "2", '"C"'], ['"a"', "10", '"B"'], [r'"a\u0000b"', "2", '"A"']]
+
+
+async def test_records_are_found_by_the_first_fields_of_their_key(page, events) -> None:
+    """Each field of the key has a column, and they come first."""
+    shown = await page.ask("table", folder=ORDER)
+    assert shown["columns"] == ["customer", "id", "number"]
+    assert shown["orders"][0]["fields"] == [{"name": "customer", "type": "str"}, {"name": "id", "type": "number"}]
+    assert [await listed(page, *texts) for texts in ([], ["a"], ["a", "10"])] == [EVENTS, EVENTS[:2], EVENTS[1:2]]
+    assert await listed(page, index=("unique", "number")) == EVENTS[::-1]
+    assert await listed(page, "2", index=("index", "id,customer")) == EVENTS[::2]
+    assert "key sorts by customer first" in (await page.answer("table", folder=ORDER, v1="2"))["error"]["text"]
+
+
+@pytest.mark.parametrize(
+    ("entry", "values"),
+    [(("unique", "number", "B"), 'number="B"'), (("index", "id,customer"), 'id=10, customer="a"')],
+    ids=["unique", "index"],
+)
+async def test_entry_leads_to_a_record_with_several_key_fields(page, events, entry, values) -> None:
+    """In a listing and on the entry's page. Neither key can be edited."""
+    record, text = key("shop", "order", "record", "a", 10), f'record ("a", 10): {values}'
+    rows = (await page.ask("search", text="order/" + "/".join(entry)))["rows"]
+    (row,) = (row for row in rows if row.get("record") == record)
+    shown = await page.ask("key", key=row["path"][-1]["key"])
+    assert (row["preview"], shown["entry"]) == (text, {"record": record, "text": text})
+    assert shown["writable"] == (await page.ask("key", key=record))["writable"] == "none"
+    assert (await page.ask("keys", folder=folder("shop")))["rows"][0]["is_table"]
+
+
+async def test_key_that_does_not_fit_the_fields_is_listed(page, db, events) -> None:
+    """A plain write has put it there."""
+    for stray in (("z",), ("z", 1, 2)):
+        await db.set(("shop", "order", "record", *stray), 1)
+    assert await listed(page, "z", "1") == [['"z" 1 2', ""]]
+    assert await listed(page) == [*EVENTS, ['"z"', "", ""], ['"z" 1 2', "", ""]]
+
+
+async def test_long_key_leaves_room_for_the_fields_of_an_index(page, db) -> None:
+    """Together they are more than the usual columns."""
+    record = make_dataclass("Record", [(name, int) for name in "abcdefgh"])
+    table = kvorum.AsyncTable("order", record, key=tuple("abcd"))
+    table.index(*"afgh")
+    await table.prepare(db / "shop")
+    await table.put(db / "shop", record(*range(8)))
+    assert await listed(page, index=("index", "a,f,g,h")) == [[*"0123567"]]
