@@ -75,7 +75,7 @@ def _why_no_result(info: JobInfo) -> str:
 
 
 class JobHandle[R]:
-    """A handle to one job, to get its result, cancel it or retry it. `Task.enqueue` and `Tasks.job` return one."""
+    """A handle to one job, to get its result, or to cancel, retry or delete it. `Task.enqueue` returns one."""
 
     def __init__(self, app: _App, job_id: str) -> None:
         self.id = job_id
@@ -213,6 +213,25 @@ class JobHandle[R]:
         Async version of `retry`.
         """
         return await _achange(self._app, Store.retry, job_id=self.id)
+
+    def delete(self) -> bool:
+        """
+        Delete the finished job with its arguments and its result, and return whether it existed.
+
+        Its followers keep their copies of the result until they are done.
+
+        Raises:
+            ValueError: The job has not finished. Or it is cancelled, and still keeps two jobs with its key in order.
+        """
+        while (existed := _change(self._app, Store.delete, job_id=self.id)) is None:
+            pass
+        return existed
+
+    async def adelete(self) -> bool:
+        """Delete the finished job, and return whether it existed. Async version of `delete`."""
+        while (existed := await _achange(self._app, Store.delete, job_id=self.id)) is None:
+            pass
+        return existed
 
 
 class TaskQueue:

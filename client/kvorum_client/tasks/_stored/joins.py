@@ -335,6 +335,17 @@ async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) ->
         review_at(store, tr, each)
 
 
+async def tell_rest(store: Store, tr: Transaction, job: Record) -> bool:
+    """Tell followers that have not heard of a job's end yet; returns whether there were any."""
+    if not await tr.get_keys(*schema.FOLLOWER.range(store.space, job["id"]), limit=FOLLOWERS + 1):
+        return False
+    if _is_full(tr):
+        msg = f"this transaction is too large to tell the followers of job {job['id']}: delete that outside of it"
+        raise ValueError(msg)
+    await tell(store, tr, {job["id"]: job})
+    return True
+
+
 def _is_full(tr: Transaction) -> bool:
     writes, size = tr.size()
     return writes > FULL[0] or size > FULL[1]

@@ -308,10 +308,7 @@ class Store(schema.Keys):
 
     async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
         """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""
-        keys = [self._unique(record) for record in records if "key" in record]
-        for key, holder in zip(keys, await tr.get_many(keys), strict=True):
-            if holder is None:
-                tr.delete(key)  # a transaction answers a read from its own writes
+        await tr.get_many(self._unique(record) for record in records if "key" in record)
 
     async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
         """A job, unless it has finished or is gone. The transaction does not depend on it."""
@@ -409,6 +406,24 @@ class Store(schema.Keys):
         await self.drop(tr, record)
         if record["state"] == "running":
             tr.set(schema.CHECK.key(self.space, record["worker"]), b"true")
+        return True
+
+    async def delete(self, tr: Transaction, job_id: str) -> bool | None:
+        """Delete a finished job; returns whether it existed. None asks for another call: followers were told first."""
+        if (record := await self._present(tr, job_id)) is None:
+            return False
+        if record["state"] not in FINISHED:
+            msg = f"job {job_id} is {record['state']}: let it finish, or cancel it first"
+            raise ValueError(msg)
+        ahead = await self.ahead_of(tr, record) if "key" in record else None
+        if ahead is not None and await tr.get(self._unique(record)) != encode(ahead["id"]):
+            msg = f"job {job_id} keeps a later job with its key behind job {ahead['id']}: let that finish first"
+            raise ValueError(msg)
+        if await joins.tell_rest(self, tr, record):
+            return None
+        if "after" in record:
+            await joins.clear(self, tr, job_id)
+        self.move(tr, [(record, None)], count=record["state"] in COUNTED)
         return True
 
     async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
