@@ -348,8 +348,8 @@ class Jobs:
     async def stats(self, tr: Transaction) -> QueueStats:
         """Count without walking through the jobs that wait."""
         await self.check_format(tr)
-        states = ("waiting", "delayed", "dead", "done")
-        waiting, delayed, dead, done = [number(await tr.get(self.space.pack(("count", each)))) for each in states]
+        counts = [self.space.pack(("count", each)) for each in ("waiting", "delayed", "dead", "done", "excess")]
+        waiting, delayed, dead, done, _ = map(number, await tr.get_many(counts))  # `_excess` need not ask then
         if dead:
             dead -= await self._excess(tr) or 0
         workers = await self._workers(tr)
