@@ -8,6 +8,7 @@ peers for that membership when its own log or a peer suggests a removal, and whe
 from __future__ import annotations
 
 import contextlib
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cluster.birth import Birth, Listed
@@ -113,9 +114,8 @@ class Cluster:
         """For the status page: why this node is in no cluster, or what else it waits for."""
         consensus, refusals = self._consensus, {str(peer): reason for peer, reason in self.peers.refusals.items()}
         other = None if self._standing.holds_nothing else consensus.contacts.other_cluster()
-        waits_for = self.birth.waits_for or self._sole_voter.waits_for or self.peers.promises.waits_for
-        if not waits_for and (unread := ", ".join(f"node {voter}" for voter in sorted(self.membership.unread))):
-            waits_for = f"a comparison before a snapshot, rebuild or scale-down: a hash of all data from {unread}"
+        parts = self.birth, self._sole_voter, self.peers.promises, self.membership
+        waits_for = next(filter(None, map(attrgetter("waits_for"), parts)), "")
         return {
             **({"waits_for": waits_for} if waits_for else {}),
             **({"refused_by": refusals} if refusals else {}),

@@ -88,6 +88,12 @@ class Membership:
             product([action for action in Action if action != Action.TRANSFER], (DONE, FAILED)), 0
         )
 
+    @property
+    def waits_for(self) -> str:
+        """For the status; empty unless a comparison is under way."""
+        nodes = ", ".join(f"node {voter}" for voter in sorted(self.unread))
+        return nodes and f"a comparison of the data before a snapshot, rebuild or scale-down: the hash from {nodes}"
+
     def copies(self, answering: frozenset[NodeId]) -> Copies:
         """What this node knows of the members' data."""
         return Copies.of(answering, self._consensus.health.damaged(), self.differences())

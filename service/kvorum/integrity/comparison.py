@@ -38,12 +38,9 @@ STANDS_FACTOR: Final = 5
 """A result stands for these seconds, and at least so many times as long as the comparison has taken."""
 
 
-type _Hashes = dict[NodeId, bytes]
-
-
 class _Result(NamedTuple):
     voters: frozenset[NodeId]
-    hashes: _Hashes
+    hashes: dict[NodeId, bytes]
     stands_until: float
 
 
@@ -51,7 +48,7 @@ class _RoundOverError(Exception):
     """A majority agrees, or a node has applied more than the wanted index."""
 
 
-def _grouped(hashes: _Hashes, voters: frozenset[NodeId]) -> Groups:
+def _grouped(hashes: dict[NodeId, bytes], voters: frozenset[NodeId]) -> Groups:
     by_hash: dict[bytes, list[NodeId]] = {}
     for voter in sorted(voters.intersection(hashes)):
         by_hash.setdefault(hashes[voter], []).append(voter)
@@ -66,6 +63,7 @@ class Comparison:
         self._links, self._logger = dependencies.links, dependencies.logger
         self._hasher, self._unread = hasher, cluster.membership.unread
         self._task: asyncio.Task[None] | None = None
+        self._kept: Collection[NodeId] = ()
         self._result = _Result(frozenset(), {}, -inf)
         self.on_difference: Callable[[], None] = lambda: None
         cluster.peers.streams[REQUEST] = self._serve
@@ -80,12 +78,11 @@ class Comparison:
         """
         asked, result = frozenset(voters), self._result
         groups = _grouped(result.hashes, asked)
-        if self._consensus.clock() < result.stands_until and (
-            asked <= result.voters or self._has_majority(groups, kept)
-        ):
+        is_answered = asked <= result.voters or self._has_majority(groups, kept)
+        if is_answered and self._consensus.clock() < result.stands_until:
             return groups
         if self._task is None or self._task.done():
-            self._task = self._consensus.create_task(self._compare(asked, kept))
+            self._kept, self._task = kept, self._consensus.create_task(self._compare(asked))
         return None
 
     def _has_majority(self, groups: Groups, kept: Collection[NodeId]) -> bool:
@@ -101,49 +98,42 @@ class Comparison:
             self._task.cancel()
             await asyncio.wait([self._task])
 
-    async def _compare(self, voters: frozenset[NodeId], kept: Collection[NodeId]) -> None:
-        def suffice(hashes: _Hashes) -> bool:
-            return self._has_majority(_grouped(hashes, voters), kept)
-
+    async def _compare(self, voters: frozenset[NodeId]) -> None:
         self._logger.info("a snapshot, rebuild or scale-down waits for a comparison of the data", voters=sorted(voters))
         began = self._consensus.clock()
-        hashes = await self._hashes(voters, suffice)
+        hashes = await self._hashes(voters)
         self._unread.clear()
-        now, answered = self._consensus.clock(), frozenset(hashes) if suffice(hashes) else voters
+        now, groups = self._consensus.clock(), _grouped(hashes, voters)
+        answered = frozenset(hashes) if self._has_majority(groups, self._kept) else voters
         self._result = _Result(answered, hashes, now + max(STANDS_S, STANDS_FACTOR * (now - began)))
-        if len(groups := _grouped(hashes, voters)) > 1:
+        if len(groups) > 1:
             self._logger.error("the replicas differ, so no copy replaces another one", groups=groups)
             self.on_difference()
 
-    async def _hashes(self, voters: Collection[NodeId], suffice: Callable[[_Hashes], bool]) -> _Hashes:
+    async def _hashes(self, voters: frozenset[NodeId]) -> dict[NodeId, bytes]:
         """Under writes, each round aims twice as far ahead as the last. A node that lags or fails has no hash."""
         index, misses = self._standing.applied_index, 0
         for _ in range(ROUNDS_MAX):
             applied: dict[NodeId, Index] = {}
-            hashes: _Hashes = {}
+            hashes: dict[NodeId, bytes] = {}
             self._unread.update(voters)
             try:
                 async with asyncio.TaskGroup() as asking:
                     for voter in sorted(voters):
-                        asking.create_task(self._ask(voter, index, applied, hashes, suffice))
+                        asking.create_task(self._ask(voter, index, applied, hashes))
             except* _RoundOverError:
                 misses += 1
             else:
                 if hashes or not applied:
                     return hashes
                 misses = 0  # the writes have ended before that index
-            if suffice(hashes):
+            if self._has_majority(_grouped(hashes, voters), self._kept):
                 return hashes
             index = max(applied.values(), default=index) + (1 << misses) // 4
         return {}
 
     async def _ask(
-        self,
-        voter: NodeId,
-        index: Index,
-        applied: dict[NodeId, Index],
-        hashes: _Hashes,
-        suffice: Callable[[_Hashes], bool],
+        self, voter: NodeId, index: Index, applied: dict[NodeId, Index], hashes: dict[NodeId, bytes]
     ) -> None:
         assert self._links is not None
         is_own = voter == self._standing.node_id
@@ -159,7 +149,7 @@ class Comparison:
             elif reached is not None:
                 applied[voter] = reached
         self._unread.discard(voter)
-        if applied.get(voter, index) > index or suffice(hashes):
+        if applied.get(voter, index) > index or self._has_majority(_grouped(hashes, frozenset(hashes)), self._kept):
             raise _RoundOverError
 
     async def _serve(self, number: bytes) -> AsyncGenerator[bytes]:

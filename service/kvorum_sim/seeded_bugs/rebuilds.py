@@ -28,7 +28,11 @@ BUGS: Final = (
         "comparison: majority waits for a slow voter",
         0,
         "As in 0.14.0, a comparison ends only when every voter has read its store.",
-        (edit("integrity.comparison:Comparison._ask", (" or suffice(hashes)", "")),),
+        (
+            edit(
+                "integrity.comparison:Comparison._ask", (" or self._has_majority(", " or False and self._has_majority(")
+            ),
+        ),
         kinds=tuple(slow_voters.KINDS),
     ),
     _bug_of_comparing(

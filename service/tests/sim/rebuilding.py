@@ -4,6 +4,7 @@ import asyncio
 
 from kvorum.core.damage import Condition
 from kvorum.rebuild.report import Phase
+from kvorum_sim.copies.keys import row_of
 from kvorum_sim.process import Bounds
 from kvorum_sim.volume import COLD_TABLE
 from kvorum_sim.world import World
@@ -97,3 +98,18 @@ async def cut_log(process):
     process.consensus.applier.flush_now()
     await asyncio.sleep(0.1)
     process.consensus.cutter.cut(margin=False)
+
+
+def lose_key(stage, process):
+    row = row_of(next(iter(stage.acknowledged)))
+    stage.world.losses.plant(process.staging.engine, row)
+    return row
+
+
+async def leave_behind(stage, *, is_wiped=False):
+    stage.world.crash(stage.node.node_id)
+    await stage.write()
+    for process in stage.world.alive:
+        await cut_log(process)
+    if is_wiped:
+        stage.world.wipe(stage.node.node_id)

@@ -7,34 +7,18 @@ import pytest
 from kvorum.integrity import hashing
 from kvorum.integrity.comparison import REQUEST
 from kvorum.rebuild.report import REPORT_REQUEST, Phase
-from kvorum_sim.copies.keys import row_of
 from kvorum_sim.streams import IDLE_S
 from kvorum_sim.world import World
-from tests.sim.rebuilding import corrupt, cut_log, play
+from tests.sim.rebuilding import corrupt, leave_behind, lose_key, play
 from tests.support.worlds import settled, written
 
 DAY_S = 86_400
-
-
-def lose_key(stage, process):
-    row = row_of(next(iter(stage.acknowledged)))
-    stage.world.losses.plant(process.staging.engine, row)
-    return row
 
 
 async def is_refused(stage, reason):
     await stage.until(lambda: stage.node.rebuilder.phase != Phase.NONE, "an attempt")
     await stage.ends(Phase.REFUSED, reason)
     assert not stage.has_new_store
-
-
-async def leave_behind(stage, *, is_wiped=False):
-    stage.world.crash(stage.node.node_id)
-    await stage.write()
-    for process in stage.world.alive:
-        await cut_log(process)
-    if is_wiped:
-        stage.world.wipe(stage.node.node_id)
 
 
 def test_rebuild_does_not_copy_a_leader_that_differs():

@@ -240,3 +240,29 @@ def test_rebuild_of_a_sound_pod_does_not_cost_the_quorum():
         await pods.settled([0])
 
     play(story, damaged=())
+
+
+@pytest.mark.parametrize(("replicas", "remaining", "slow"), [(5, 3, 0), (3, 1, 2)])
+def test_surplus_pods_leave_beside_a_slow_voter(replicas, remaining, slow):
+    """A pod that stays is among the majority."""
+
+    async def story(pods):
+        pods.world.disk(slow).reads_slowly = True
+        pods.scale(remaining)
+        await pods.settled(range(remaining), within_s=30)
+
+    play(story, replicas=replicas, damaged=())
+
+
+def test_surplus_pods_wait_for_the_only_copy_that_stays():
+    """Their own agreement says nothing about that copy."""
+
+    async def story(pods):
+        pods.world.disk(0).reads_slowly = True
+        pods.scale(1)
+        await asyncio.sleep(15)
+        assert pods.members() == {0, 1, 2}
+        pods.world.disk(0).reads_slowly = False
+        await pods.settled([0], within_s=30)
+
+    play(story, damaged=())

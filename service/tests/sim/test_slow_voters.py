@@ -14,9 +14,7 @@ from kvorum_sim.campaign import SEEDS, chosen_seeds
 from kvorum_sim.probes import Probe
 from kvorum_sim.scenario import Scenario, examine
 from kvorum_sim.seeded_bugs.rebuilds import BUGS
-from tests.sim import test_pods_beside_damage as scaling
-from tests.sim.rebuilding import corrupt, cut_log, play
-from tests.sim.test_comparisons import leave_behind, lose_key
+from tests.sim.rebuilding import corrupt, cut_log, leave_behind, lose_key, play
 from tests.support.worlds import made, votes
 
 PROBES = {slow_voters.IN_SNAPSHOT: Probe.SNAPSHOT_BESIDE_SLOW, slow_voters.IN_REBUILD: Probe.REBUILT_BESIDE_SLOW}
@@ -107,32 +105,6 @@ def test_damaged_node_of_five_rebuilds_by_itself():
         await stage.until(lambda: stage.node.rebuilder.phase == Phase.DONE, "a rebuild")
 
     play(story, rebuild_damaged=True)
-
-
-@pytest.mark.parametrize(("replicas", "remaining", "slow"), [(5, 3, 0), (3, 1, 2)])
-def test_surplus_pods_leave(replicas, remaining, slow):
-    """A pod that stays is among the majority."""
-
-    async def story(pods):
-        pods.world.disk(slow).reads_slowly = True
-        pods.scale(remaining)
-        await pods.settled(range(remaining), within_s=30)
-
-    scaling.play(story, replicas=replicas, damaged=())
-
-
-def test_surplus_pods_wait_for_the_only_copy_that_stays():
-    """Their own agreement says nothing about that copy."""
-
-    async def story(pods):
-        pods.world.disk(0).reads_slowly = True
-        pods.scale(1)
-        await asyncio.sleep(15)
-        assert pods.members() == {0, 1, 2}
-        pods.world.disk(0).reads_slowly = False
-        await pods.settled([0], within_s=30)
-
-    scaling.play(story, damaged=())
 
 
 @pytest.mark.extended
