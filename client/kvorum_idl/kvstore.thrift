@@ -268,6 +268,7 @@ struct GetRangeRequest {
   21: optional string consistency,
   24: optional bool reverse = false,
   56: optional string witnesses,
+  78: optional bool partial,
 }
 
 /** `read_version` as for get. */
@@ -281,6 +282,7 @@ struct GetRangeResponse {
   22: optional string leader_endpoint,
   23: optional binary next_key,
   37: optional i64 read_version,
+  78: optional bool partial,
 }
 
 struct SnapshotGetRangeRequest {
@@ -296,6 +298,7 @@ struct SnapshotGetRangeRequest {
   20: optional i64 deadline_ms,
   24: optional bool reverse = false,
   75: optional bool with_lifetimes,
+  78: optional bool partial,
 }
 
 struct SnapshotGetRangeResponse {
@@ -306,6 +309,7 @@ struct SnapshotGetRangeResponse {
   20: optional string error_code,
   23: optional binary next_key,
   76: optional list<Lifetime> lifetimes,
+  78: optional bool partial,
 }
 
 // --- many keys -----------------------------------------------------------------------------------------------------
@@ -352,6 +356,7 @@ struct GetKeysRequest {
   52: optional bool with_sizes,
   56: optional string witnesses,
   77: optional bool with_expired,
+  78: optional bool partial,
 }
 
 /** `count` is of this page. `with_expired` says that the keys include those that have expired and are not deleted yet. */
@@ -368,6 +373,7 @@ struct GetKeysResponse {
   23: optional binary next_key,
   53: optional list<i64> sizes,
   77: optional bool with_expired,
+  78: optional bool partial,
 }
 
 // --- transactions --------------------------------------------------------------------------------------------------

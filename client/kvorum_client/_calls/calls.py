@@ -17,6 +17,7 @@ from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
 from kvorum_client._calls.informants import Informants
 from kvorum_client._calls.loop_end import at_loop_end, close_sockets
+from kvorum_client._calls.pages import RANGE_READS, whole_page
 from kvorum_client._calls.points import Points
 from kvorum_client._calls.refusals import Refusals, retold
 from kvorum_client._calls.sessions import Sessions, random_client_id
@@ -67,6 +68,12 @@ _DECIDED_BY_APPLY: Final = frozenset(
 
 _DOUBTED: Final = frozenset({"NOT_LEADER", "UNAVAILABLE", "TIMEOUT"})
 """Refusals after which a node has to show again that it can serve. A node that has stepped aside sends the last two."""
+
+_AWAITS_DELETION: Final = "relies on the absence of an expired key"
+"""In the text of the refusal of such a commit, which has no code of its own."""
+
+_PARKED_PAUSE_S: Final = 0.002
+"""A parked commit pauses up to so long for each open write: all of them together ask under 1,000 times a second."""
 
 NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
 """Methods whose replies show no data, or only those of a version that the client named."""
@@ -430,13 +437,15 @@ class Caller:
                 time is over, or, without an identity and without ``retry_unknown``, at once.
             RuntimeError: Called in another process, or on another event loop than before.
         """
+        if name in RANGE_READS and "partial" not in fields:
+            ask = partial(Caller.call, self, timeout_s=timeout_s, attempt_s=attempt_s, prefer_leader=prefer_leader)
+            return await whole_page(partial(ask, fenced=fenced), name, fields)
         deadline = self._begin(self.settings.timeout_s if timeout_s is None else timeout_s)
         deadline.attempt_s = attempt_s
         if self._token is not None:
             self._token.check()
-        starts = self._starts.pending
-        if starts and name != "renewLease" and asyncio.current_task() not in starts:
-            await asyncio.wait(starts, timeout=deadline.remaining)
+        if self._starts.pending:
+            await self._await_starts(name, deadline)
         if self._observer is None and self._waiting is None:
             reply = await self._throttled(
                 name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown, fenced=fenced
@@ -449,6 +458,10 @@ class Caller:
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
+
+    async def _await_starts(self, name: str, deadline: Deadline) -> None:
+        if name != "renewLease" and asyncio.current_task() not in self._starts.pending:
+            await asyncio.wait(self._starts.pending, timeout=deadline.remaining)
 
     async def _observed(self, name: str, fields: dict[str, object], deadline: Deadline, **options: bool) -> Any:
         """Make a call of which the application is told."""
@@ -555,11 +568,21 @@ class Caller:
             retry = self._judge(problem, kind, pool, seen)
             failed.add(problem, retry, pool.endpoint, repeatable=repeatable, closed=self._closed)
             failed.note_in(fields)
+            await self._park_if_waiting(problem, fields, deadline)
             if not await self._goes_on(method.name, retry, failed, deadline):
                 break
             pool = sent = None
         cause, unknown = self._cause(method.name, failed), failed.leave_unknown(fields)
         raise _final(cause, failed.answer, kind, unknown=unknown, fault=self._fault(deadline))
+
+    async def _park_if_waiting(self, problem: KvorumError, fields: dict[str, object], deadline: Deadline) -> None:
+        """A commit that waits for the deletion of an expired key makes room for other writes, and pauses."""
+        if problem.code == "UNAVAILABLE" and _AWAITS_DELETION in str(problem):
+            self._throttle.passed(deadline)
+            if self.sessions is not None:
+                self.sessions.park(fields.get("client_id"), fields.get("request_id"))
+            longest_s = min(_PARKED_PAUSE_S * len(self.fence.writers), deadline.remaining / 2)
+            await self._sleep(self.random.uniform(longest_s / 2, longest_s), deadline)
 
     def _cause(self, name: str, failed: _Failures) -> KvorumError:
         """Why a call has failed. One that made no attempt may have waited out the rest after an earlier dial."""

@@ -16,6 +16,7 @@ from kvorum_client._base.inline import here
 from kvorum_client._base.retry import Retry, rule_of
 from kvorum_client._calls._writers import for_this_thread
 from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
+from kvorum_client._calls.pages import RANGE_READS, whole_page
 from kvorum_client._calls.prepared import END, string, u32
 from kvorum_client._calls.witnesses import Witnesses
 from kvorum_client._connections.connection import LARGE_BYTES
@@ -79,6 +80,8 @@ class DirectCaller(Caller):
         """See `Caller.call`."""
         if here.host is None:
             return super().call(name, fields, **options)
+        if name in RANGE_READS and "partial" not in fields:
+            return whole_page(partial(self._call_here, here.host, options=options), name, fields)
         return self._call_here(here.host, name, fields, options)
 
     async def _call_here(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import UnavailableError
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 OPEN_MAX: Final = 64
 SPREAD_MAX: Final = 96
 WRITES_MAX: Final = 2048
-"""Open writes, as many as eight connections with 256 calls each can carry; more wait."""
+"""Open writes, as many as eight connections with 256 calls each can carry; more wait. Parked ones don't count."""
 
 
 def random_client_id() -> bytes:
@@ -36,13 +36,15 @@ def random_client_id() -> bytes:
 class Lane:
     """One client id with its open writes."""
 
-    __slots__ = ("client_id", "next_id", "open")
+    __slots__ = ("client_id", "next_id", "open", "parked")
 
     def __init__(self, client_id: bytes) -> None:
         self.client_id = client_id
         self.next_id = 0
         self.open: dict[int, None] = {}
         """Request ids without an outcome, oldest first."""
+        self.parked: set[int] = set()
+        """The open writes that wait for the deletion of an expired key."""
 
     @property
     def has_room(self) -> bool:
@@ -106,8 +108,20 @@ class Sessions:
             raise UnavailableError(text) from None
 
     def release(self, lane: Lane, request_id: int) -> None:
-        """The write is decided or given up; as many as there is room for now take their turn."""
+        """The write is decided or given up."""
         del lane.open[request_id]
+        lane.parked.discard(request_id)
+        self._admit()
+
+    def park(self, client_id: object, request_id: Any) -> None:
+        """An open write keeps its identity, and takes no room from others any more."""
+        for lane in self._lanes:
+            if lane.client_id == client_id and request_id in lane.open:
+                lane.parked.add(request_id)
+        self._admit()
+
+    def _admit(self) -> None:
+        """Let as many writes take their turn as there is room for."""
         while self._waiting and (free := self._free_lane()) is not None:
             self._pass_on(free, free.take())
 
@@ -127,12 +141,12 @@ class Sessions:
 
     def _free_lane(self) -> Lane | None:
         # Always the first one with room, so that a client that writes little has one id and not many.
-        # The bound is on writes, not on lanes: each write that waits for an expired key's deletion may hold a lane up.
+        # The bound is on writes, not on lanes: each parked write may hold a lane up.
         writes = 0
         for lane in self._lanes:
             if lane.has_room:
                 return lane
-            writes += len(lane.open)
+            writes += len(lane.open) - len(lane.parked)
             if writes >= WRITES_MAX:
                 return None
         lane = Lane(self._new_id())

@@ -85,6 +85,8 @@ class Throttle:
         self._on_busy = on_busy
         self._random = random
         self._under_way = self._waiting = 0
+        self._sending: set[Deadline] = set()
+        """The writes that are under way and have begun."""
         self.refusal: OverloadedError | None = None
         """The latest refusal, for as long as the throttle is on."""
         self._limit = math.inf
@@ -117,18 +119,30 @@ class Throttle:
             else:
                 await self._turn(deadline, self.refusal, overtakes=overtakes)
             sent = deadline.loop.time()
+            self._sending.add(deadline)
             try:
                 reply = await write()
             except OverloadedError as refusal:
                 self.refused(refusal, sent)
             else:
-                self._rests //= 2
-                self._limit += STEP
+                self.passed(deadline)
                 return reply
             finally:
-                self._under_way -= 1
-                if self._held:
-                    deadline.loop.call_soon(self._release)  # a refused write has taken its old place by then
+                self._give_way(deadline)
+
+    def passed(self, deadline: Deadline) -> None:
+        """The write with this deadline has gone through the log. If it must wait now, it does so outside."""
+        if deadline in self._sending:
+            self._rests //= 2
+            self._limit += STEP
+            self._give_way(deadline)
+
+    def _give_way(self, deadline: Deadline) -> None:
+        if deadline in self._sending:
+            self._sending.remove(deadline)
+            self._under_way -= 1
+            if self._held:
+                deadline.loop.call_soon(self._release)  # a refused write has taken its old place by then
 
     def refused(self, refusal: OverloadedError, sent: float) -> None:
         """A write is refused. The writes that were under way together count as one."""

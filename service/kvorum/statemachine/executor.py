@@ -19,7 +19,7 @@ from kvorum.core.steps import finished
 from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
 from kvorum.statemachine.expiry.blanks import Blanks
 from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
-from kvorum.statemachine.expiry.overdue import Hidden, is_overdue
+from kvorum.statemachine.expiry.overdue import Hidden, is_overdue, waiter
 from kvorum.statemachine.reads.clears import Clears, PastRange, value_before
 from kvorum.statemachine.reads.feed import ChangeFeed
 from kvorum.statemachine.reads.gaps import Gaps
@@ -499,7 +499,7 @@ class KvStoreExecutor:
         hidden = None if query.with_expired else self._hidden_at(view, at)
         rows: Iterator[tuple[bytes, bytes] | None]
         if clears and clears[-1].version > at:
-            rows = PastRange(view, clears, at).rows(begin, end, reverse=query.reverse)
+            rows = PastRange(view, clears, at, self._gaps.bounds_at(at)).rows(begin, end, reverse=query.reverse)
             if hidden is not None:
                 rows = hidden.left_out(rows, past=True)
             return _closing_after(scan_range(view, query, rows, None), view)
@@ -516,6 +516,13 @@ class KvStoreExecutor:
         """Family and key of what was bound to a lease; keys that were set free may be among them."""
         names = self._families.names
         return ((names[family], key) for family, key in leased_keys(self._engine, lease_id))
+
+    def still_waits(self, identity: tuple[bytes, int]) -> bool:
+        """Whether a commit has had to wait for an expired key, which is still in its way."""
+        lifetimes, get = self.lifetimes, self._read_row
+        if not lifetimes.backlog.clock_ms or not (key := lifetimes.awaited.get(waiter(*identity))):
+            return False
+        return lifetimes.divided.holds(key) or is_overdue(lifetimes.backlog, get, key, get(key))
 
     def keys_due(self, clock_ms: int) -> bool:
         """Whether a key has to end at this time of the cluster's clock."""

@@ -61,7 +61,7 @@ BUGS: Final = (
         "commit overtakes the rest of a deadline",
         0,
         "A commit relies on a deleted key, while keys that expired with it are still to be deleted.",
-        (edit(_IN_BACKLOG, ("self._has_divided(read) or", "False or")),),
+        (edit(_IN_BACKLOG, ("or self._divided(read)", "or False")),),
         tests=_MODEL,
         reason="in random histories, no transaction reads the keys of a deadline that is too large for one entry",
     ),

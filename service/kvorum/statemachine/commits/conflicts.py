@@ -74,6 +74,9 @@ class Overlay:
 class ConflictCheck:
     """The checks of one group against one state of the store."""
 
+    awaited = b""
+    """An expired key for whose deletion the latest commit that got `NOT_YET` has to wait."""
+
     def __init__(
         self,
         view: View,
@@ -147,17 +150,20 @@ class ConflictCheck:
         lifetimes, version = self._lifetimes, commit.read_version
         read = yield from self._read_set(commit)
         seen = lifetimes.backlog_at(self._view, version)
-        if seen != lifetimes.backlog and (yield from self._has_overdue(read, seen)):
+        if seen != lifetimes.backlog and (yield from self._overdue(read, seen)):
             return _conflict(version, "has expired")
-        if cluster_version >= CAUSAL and (self._has_divided(read) or (yield from self._has_overdue(read, NO_BACKLOG))):
+        if cluster_version >= CAUSAL and (key := (yield from self._overdue(read, NO_BACKLOG)) or self._divided(read)):
+            self.awaited = key
             return NOT_YET._replace(code=ErrorCode.CONFLICT) if commit.existing_style else NOT_YET
         return None
 
-    def _has_divided(self, read: ReadSet) -> bool:
+    def _divided(self, read: ReadSet) -> bytes:
+        """Some key of the divided deadline, if the commit has read one of them."""
         divided = self._lifetimes.divided
-        return any(map(divided.holds, read.keys)) or read._replace(keys=set()).meets(divided.keys)
+        has_read = any(map(divided.holds, read.keys)) or read._replace(keys=set()).meets(divided.keys)
+        return divided.keys[0] if has_read else b""
 
-    def _has_overdue(self, read: ReadSet, excepted: Backlog) -> Generator[None, None, bool]:
+    def _overdue(self, read: ReadSet, excepted: Backlog) -> Generator[None, None, bytes]:
         return _first_verdict(*RanOut(self._lifetimes, self._view, read, self.overlay.newest(), excepted).searches())
 
     def versions(self, keys: Sequence[bytes]) -> list[Index]:
@@ -256,7 +262,7 @@ class ConflictCheck:
         yield False
 
 
-def _first_verdict(*legs: Iterator[bool | None]) -> Generator[None, None, bool]:
+def _first_verdict[T](*legs: Iterator[T | None]) -> Generator[None, None, T]:
     """Run searches side by side, a slice of each in turn, until one has its verdict."""
     while True:
         for leg in legs:

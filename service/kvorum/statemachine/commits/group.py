@@ -54,7 +54,7 @@ from kvorum.statemachine.commits.clearing import CommitClears
 from kvorum.statemachine.commits.conflicts import ConflictCheck
 from kvorum.statemachine.commits.lookups import Lookups, LookupsInBacklog
 from kvorum.statemachine.expiry.expiry import Binding, StagedLifetimes, unbound
-from kvorum.statemachine.expiry.overdue import NOT_YET
+from kvorum.statemachine.expiry.overdue import NOT_YET, waiter
 from kvorum.statemachine.reads.clears import Clear
 from kvorum.statemachine.rows.ages import AGES_KEY, Ages
 from kvorum.statemachine.rows.changes import put_changes
@@ -342,7 +342,7 @@ class ApplyGroup:
                 self.outcomes.append(known)
                 return
             outcome = yield from self._stage_operation(entry, operation)
-            self._remember(session, request_id, digest, outcome)
+            self._remember(session, identity, digest, outcome)
         self.outcomes.append(outcome)
         if isinstance(outcome, Applied):
             self._last_commit_version = entry.index
@@ -350,11 +350,15 @@ class ApplyGroup:
             self.refusals += 1
             self.conflicts += outcome.code == ErrorCode.CONFLICT
 
-    def _remember(self, session: Session, request_id: int, digest: bytes, outcome: Applied | Refusal) -> None:
+    def _remember(
+        self, session: Session, identity: tuple[bytes, int], digest: bytes, outcome: Applied | Refusal
+    ) -> None:
+        _, request_id = identity
         if isinstance(outcome, Applied):
             self._sessions.record(session, request_id, digest, "", results_of(outcome))
         elif outcome is NOT_YET:
             self._sessions.repeat(session)
+            self._known_lifetimes.awaited.note(waiter(*identity), self._conflict_check().awaited)
         else:
             self._sessions.record(session, request_id, digest, outcome.code)
 
@@ -577,6 +581,7 @@ class ApplyGroup:
             self._lifetimes.adopt()
             self._known_lifetimes.former.trim(applied_index)
             self._known_lifetimes.replaced.trim(applied_index)
+            self._known_lifetimes.awaited.trim(applied_index)
         self._recent.adopt(self._change_rows, applied_index)
         if self._staged_clears:
             self._clears.adopt(self._staged_clears)
@@ -622,6 +627,7 @@ class ApplyGroup:
     def _refuse_effect(self, effect: _Effect) -> Refusal | None:
         """A commit that writes nothing is a read, and never waits."""
         if effect.missed and self.cluster_version >= CAUSAL and (effect.net or effect.clears):
+            self._conflict_check().awaited = effect.missed[-1]
             return NOT_YET
         return self._catalogue.refusal(self.new_families, effect.net) if self.cluster_version >= BOUNDED_WORK else None
 

@@ -226,6 +226,8 @@ class Lifetimes:
         self.former = FormerRows(applied_index)
         self.replaced = FormerRows(applied_index)
         """The deadlines of overdue keys that clients wrote anew, by the overdue write's version and key."""
+        self.awaited = FormerRows(applied_index)
+        """An expired key for each commit that had to wait, by `overdue.waiter`. No outcome depends on this."""
         self.leases: dict[Index, Lease] = {
             _lease_id(key): Lease(*_LEASE.unpack_from(row)) for key, row in view.iterate(LEASE_PREFIX, LEASE_PREFIX_END)
         }

@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 GENERATION_BYTES: Final = 8 * 1024 * 1024
 """Two are kept: 40,000 to 80,000 rows with short keys."""
-ROW_BYTES: Final = 160
-"""What a row takes beside its key."""
+ROW_BYTES: Final = 152
+"""What a row takes beside its key and value."""
 
 
 class FormerRows:
@@ -29,7 +29,7 @@ class FormerRows:
     def note(self, key: bytes, value: bytes) -> None:
         """Remember a row that is being removed."""
         self._young[key] = value
-        self._young_bytes += len(key) + ROW_BYTES
+        self._young_bytes += len(key) + len(value) + ROW_BYTES
 
     def get(self, key: bytes) -> bytes | None:
         """The latest value that was noted."""

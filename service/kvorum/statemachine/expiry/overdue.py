@@ -50,6 +50,11 @@ NOT_YET: Final = Refusal(
 _MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
 
 
+def waiter(client_id: bytes, request_id: int) -> bytes:
+    """The name of a commit in `Lifetimes.awaited`."""
+    return client_id + pack_u64(request_id)
+
+
 def _is_due(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> bool:
     """Whether the store has a deadline within the backlog for this write."""
     deadline = get(EXPIRES_PREFIX + key[1:])

@@ -189,8 +189,10 @@ class PastRange:
     is merged with the others. That takes some ten microseconds a key.
     """
 
-    def __init__(self, view: View, clears: Sequence[Clear], version: Index) -> None:
+    def __init__(self, view: View, clears: Sequence[Clear], version: Index, gaps: Sequence[bytes]) -> None:
+        """``gaps`` are the bounds of ranges in which no key had a value at the version (`Gaps.bounds_at`)."""
         self._view = view
+        self._gaps = gaps
         self._clears = clears
         self._version = version
         self._read_bytes = 0
@@ -200,7 +202,7 @@ class PastRange:
         """Keys and rows in order, also of keys without a value; None where the reader should pause."""
         runs: list[Iterator[tuple[bytes, bytes]]] = []
         for length in key_lengths(self._view, begin[1:CURRENT_KEY_OFFSET]):
-            run = self._run(*history_stretch(length, begin, end), reverse=reverse)
+            run = self._run(length, begin, end, reverse=reverse)
             if (first := next(run, None)) is not None:
                 runs.append(chain((first,), run))
             yield None
@@ -210,16 +212,17 @@ class PastRange:
                 self._read_bytes = 0
                 yield None
 
-    def _run(self, low: bytes, high: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+    def _run(self, length: int, begin: bytes, end: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
         """Keys of one length with their rows. There may be thousands of runs, so a waiting one holds no large value."""
-        while found := self._first(low, high, reverse=reverse)[0]:
+        low, high = history_stretch(length, begin, end)
+        while low < high and (found := self._first(low, high, reverse=reverse)[0]):
             prefix = found[:-HISTORY_SUFFIX_BYTES]
             key = current_key_of_history(found)
             yield key, self._row(key, prefix)
-            if reverse:
-                high = prefix
-            else:
-                low = prefix + b"\xff"
+            first, behind = prefix, prefix + b"\xff"
+            if (at := bisect_right(self._gaps, key)) & 1:
+                first, behind = history_stretch(length, max(begin, self._gaps[at - 1]), min(end, self._gaps[at]))
+            low, high = (low, first) if reverse else (behind, high)
 
     def _row(self, key: bytes, prefix: bytes) -> bytes:
         """The row that a key had in `current`; ``prefix`` begins its rows in `history`."""

@@ -6,6 +6,7 @@ the store as it is now, and is cut when a change record says that a key in it wa
 the next: so it also covers what RocksDB keeps of tombstones after the sweep, which nobody can see but every step pays.
 
 A reader of an earlier version also needs the keys that were deleted since. The latest deletes are remembered for that.
+A reader from just before a large clear walks `history`, so the gaps that the clear has met are remembered too.
 """
 
 from __future__ import annotations
@@ -65,6 +66,9 @@ START_SAMPLE_ROWS: Final = 16
 START_ROWS_MAX: Final = 500_000
 """A start takes leads from some changes rows at so many places, and follows them for less than half a second."""
 
+CLEAR_MARKS_MAX: Final = 16
+"""Marks inside a large clear, by which its parts outlast keys that are set again."""
+
 GAPS_BYTES_MAX: Final = 4 * 1024 * 1024
 """Memory of all gaps, enough for some 10,000. Beyond it those with the fewest tombstones are forgotten."""
 
@@ -99,6 +103,9 @@ class Gaps:
         """No delete above this version is missing."""
         self._cleared_at: Index = 0
         """Version of the latest clear that names no keys."""
+        self._before_clears: deque[tuple[range, list[bytes]]] = deque()
+        """For the latest such clears: the bounds of the gaps that each one met, with the versions that had them."""
+        self._before_clears_bytes = 0
         self._leads: list[bytes] = []
         self._next_lead = 0
 
@@ -124,16 +131,30 @@ class Gaps:
         self._take_pending()
         clears = list(takewhile(lambda record: record[ROW_HEAD_BYTES] == _CLEAR, records))
         versions, payloads, _ = read_changes(b"".join(clears))
+        spans = [
+            (current_prefix(family) + begin, current_prefix(family) + end if end else current_prefix(family + 1))
+            for family, begin, end in (unpack_clear(payload[CURRENT_KEY_OFFSET:]) for payload in payloads)
+        ]
+        met = self._keep_for_past(min(spans)[0], max(high for _, high in spans), versions[0])
         self._cleared_at = versions[0]
-        for payload in payloads:
-            family_id, begin, end = unpack_clear(payload[CURRENT_KEY_OFFSET:])
-            family = current_prefix(family_id)
-            low, high = family + begin, family + end if end else current_prefix(family_id + 1)
-            # Its keys are not known, so its two ends stand for them.
+        behind_keys = met[:: 2 * (len(met) // (2 * CLEAR_MARKS_MAX) + 1)]
+        for low, high in spans:
+            # Its keys are not known, so its two ends stand for them, and the begins of the gaps between them.
+            marks = [[mark] for mark in behind_keys if low < mark < high]
             stem = high.rstrip(b"\0")
-            self._add(low, high, [low], [max(low, stem[:-1] + bytes((stem[-1] - 1,)) + b"\xff" * 8)])
+            self._add(low, high, [low], [max(low, stem[:-1] + bytes((stem[-1] - 1,)) + b"\xff" * 8)], *marks)
             next(self._explore(low, low, high), None)
         return records[len(clears) :]
+
+    def _keep_for_past(self, begin: bytes, end: bytes, version: Index) -> list[bytes]:
+        """Remember the gaps of a range that is cleared at a version. They have held since the last delete or clear."""
+        since = max(self._cleared_at, row_version(self._deleted[-1]) if self._deleted else self._deleted_above)
+        if met := self._bounds[bisect_right(self._bounds, begin) & ~1 : bisect_left(self._bounds, end) + 1 & ~1]:
+            self._before_clears.append((range(since, version), met))
+            self._before_clears_bytes += _size(met)
+        while self._before_clears_bytes > GAPS_BYTES_MAX:
+            self._before_clears_bytes -= _size(self._before_clears.popleft()[1])
+        return met
 
     def _take_pending(self) -> None:
         records, self._pending, self._pending_bytes = self._pending, [], 0
@@ -260,6 +281,10 @@ class Gaps:
                 return
 
     # --- reading ------------------------------------------------------------------------------------------------------
+
+    def bounds_at(self, version: Index) -> Sequence[bytes]:
+        """Begin and end of some gaps of a version before a large clear, ascending."""
+        return next((bounds for versions, bounds in reversed(self._before_clears) if version in versions), ())
 
     def rows(
         self, view: View, begin: bytes, end: bytes, version: Index, taken_at: Index, *, reverse: bool

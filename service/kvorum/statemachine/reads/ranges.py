@@ -44,6 +44,9 @@ SLICE_SKIPPED_ROWS: Final = 2 * SLICE_ROWS
 PAST_ROWS: Final = 32
 """Rows that a look-up in the past counts for. Beside large values it takes milliseconds, however little it finds."""
 
+DEAR_SLICES_MAX: Final = 256
+"""Slices with other rows than plain values, after which a partial page ends: 1,000 keys of a cleared range."""
+
 BYTES_PER_ROW: Final = 8192
 """Bytes of a value that take as long as another row."""
 
@@ -78,6 +81,8 @@ class RangeQuery(NamedTuple):
     """Values are not wanted: those that come all the same mean nothing."""
     with_expired: bool = False
     """Overdue keys are wanted too: a watcher has not heard of their end."""
+    partial: bool = False
+    """The page may end after a bounded walk, however few pairs it has."""
 
 
 class RangeResult(NamedTuple):
@@ -88,6 +93,8 @@ class RangeResult(NamedTuple):
     next_key: bytes | None = None
     skipped: int = 0
     """Pairs that the offset has left out."""
+    partial: bool = False
+    """The walk has reached its bound. ``next_key`` is then the first key that was not looked at, and may not exist."""
 
 
 def effective_end(end: bytes, offset: int) -> bytes | None:
@@ -171,7 +178,7 @@ def scan_range(
     scan = _Scan(view, iter(rows), version, clears, skip=offset, keys_only=query.keys_only)
     pairs: list[tuple[bytes, bytes]] = []
     limit = query.limit if query.limit > 0 else sys.maxsize
-    size = 0
+    size = dear_slices = 0
     while True:
         # One pair beyond the limit tells whether there is more.
         some, has_ended = scan.slice(limit - len(pairs) + 1)
@@ -181,6 +188,20 @@ def scan_range(
             yield _cut(pairs, limit, size - query.bytes_max, offset - scan.skip)
             return
         yield size
+        dear_slices, scan.is_dear = dear_slices + scan.is_dear, False
+        if query.partial and dear_slices >= DEAR_SLICES_MAX:
+            yield from _end_early(scan.rows, RangeResult(pairs, skipped=offset - scan.skip), size)
+            return
+
+
+def _end_early(rows: Iterable[tuple[bytes, bytes] | None], page: RangeResult, size: int) -> Iterator[RangeResult | int]:
+    """End a page before the next row."""
+    for found in rows:
+        if found is not None:
+            page = page._replace(has_more=True, next_key=found[0][CURRENT_KEY_OFFSET:], partial=True)
+            break
+        yield size
+    yield page
 
 
 def _cut(pairs: list[tuple[bytes, bytes]], limit: int, excess_bytes: int, skipped: int) -> RangeResult:
@@ -203,6 +224,8 @@ class _Scan:
     skip: int
     """Pairs that the offset still leaves out."""
     keys_only: bool
+    is_dear: bool = False
+    """Whether the slice has met a row that is no plain value."""
 
     def slice(self, wanted: int) -> tuple[list[tuple[bytes, bytes]], bool]:
         """The pairs of the next slice, at most the wanted number; and whether the rows have ended."""
@@ -254,6 +277,7 @@ class _Scan:
 
     def _value_of(self, current_key: bytes, row: bytes) -> tuple[bytes | None, int]:
         """The value of any row, if it has one, and the work in rows. A value that nobody wants may be empty."""
+        self.is_dear = True
         if self.version is None or row_version(row) <= self.version:
             value, work = value_now(self.view, current_key, emptied(row) if self.skip or self.keys_only else row), 1
         else:

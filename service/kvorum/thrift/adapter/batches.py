@@ -148,6 +148,7 @@ class KeysCall(RangeCall, method="getKeys"):
             bytes_max=SIZED_PAGE_BYTES if request.with_sizes else SMALL_REPLY_BYTES,
             keys_only=not request.with_sizes,
             with_expired=bool(request.with_expired),
+            partial=bool(request.partial),
         )
 
     def _encode_on(self, result: RangeResult, done: int) -> None:  # noqa: ARG002 - a page is small enough for one step
@@ -160,4 +161,5 @@ class KeysCall(RangeCall, method="getKeys"):
             next_key=result.next_key,
             read_version=self.version,
             with_expired=self.query.with_expired or None,
+            partial=result.partial or None,
         )

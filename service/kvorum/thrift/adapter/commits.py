@@ -20,6 +20,7 @@ from kvorum.core.operations import (
 )
 from kvorum.security.accounts import Right
 from kvorum.space.reserve import RESERVE_PARTS
+from kvorum.statemachine.expiry.overdue import NOT_YET
 from kvorum.thrift.adapter.contenders import contended
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
@@ -134,7 +135,11 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
         self.appended = request.appended
         self.reserve = RESERVE_PARTS.get(request.reserve, 0)
         self.contended = contended(commit)
-        self.propose(body, checked_identity(request.client_id, request.request_id))
+        identity = checked_identity(request.client_id, request.request_id)
+        if identity is not None and edge.state.still_waits(identity):
+            self.fail(NOT_YET)
+        else:
+            self.propose(body, identity)
 
     def failure_reply(self, refusal: Refusal) -> bytes:
         """Encode a failed reply; that of a conflict says how many contend, and names the key."""

@@ -132,6 +132,10 @@ class AppliedState(Protocol):
         """Do `time_left_at` for many keys. Yields the index, lease and time of each key that has a time."""
         ...
 
+    def still_waits(self, identity: tuple[bytes, int]) -> bool:
+        """Whether a commit has had to wait for an expired key, which is still in its way."""
+        ...
+
     def family_exists_at(self, family: bytes, version: Index) -> bool:
         """Whether the family was created at or before a version."""
         ...

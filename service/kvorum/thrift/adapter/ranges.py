@@ -95,7 +95,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
     def handle(self, request: Request) -> None:
         """Judge and ask routing."""
         self._judge(request, None)
-        self.versioned = bool(request.consistency)
+        self.versioned = bool(request.consistency or request.partial)
         self.ask_routing(request.consistency, marks=request.witnesses)
 
     def _judge(self, request: Request, version: Index | None) -> None:
@@ -114,6 +114,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
             limit=request.limit,
             reverse=request.reverse,
             bytes_max=self.connection.edge.settings.response_bytes_max,
+            partial=bool(request.partial) and request.begin_offset <= 0,
         )
 
     def read(self) -> None:
@@ -163,7 +164,8 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
             self._read_on(len(pairs), result.next_key)
 
     def _answer_page(self, result: RangeResult) -> None:
-        self._answer(self.template.tail(result.next_key))
+        template, next_key = self.template, result.next_key
+        self._answer(template.tail_with(next_key, partial=True) if result.partial else template.tail(next_key))
 
     def _read_on(self, count: int, next_key: bytes) -> None:
         """Read another page after one of ``count`` pairs, once there is memory for a reply of any allowed size."""
@@ -301,4 +303,4 @@ class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
                 payload("Lifetime", {"index": index, "lease_id": lease_id, "ttl_ms": ttl_ms})
                 for index, lease_id, ttl_ms in found
             ]
-            self._answer(self.template.tail_with(result.next_key, lifetimes=lifetimes))
+            self._answer(self.template.tail_with(result.next_key, lifetimes=lifetimes, partial=result.partial or None))

@@ -160,7 +160,7 @@ class Story:
         pairs = sorted((pair for pair in pairs if begin <= pair[0] < end), reverse=query.reverse)
         skipped, pairs = pairs[: query.offset], pairs[query.offset :]
         rest = pairs[query.limit :] if query.limit else []
-        expected = (pairs[: query.limit or None], bool(rest), rest[0][0] if rest else None, len(skipped))
+        expected = (pairs[: query.limit or None], bool(rest), rest[0][0] if rest else None, len(skipped), False)
         self.reads.append((machine.scan(query, version), expected))
         self.reads_with_gaps += bool(machine._gaps._bounds)
 
