@@ -54,6 +54,8 @@ class Range[R]:
 
     async def span(self, tr: Reads) -> Span:
         """Of the spellings of the values, the first that a record has. The last one needs no request."""
+        if self.spec is None:  # `fetch` needs it anyway, and a range brings TTLs only if it is not the first read
+            await tr.get(self.place.definition)
         for span in self._spans[:-1]:
             if await tr.get_range(span.stem, span.stem + BEHIND_ALL, limit=1):
                 return span

@@ -329,7 +329,7 @@ def _read[T](db: _ReadSource, work: Callable[[Reads], Awaitable[T]]) -> Coroutin
 
 @transactional
 async def _in_transaction[T](tr: AsyncTransaction, work: Callable[[Reads], Awaitable[T]], *, is_snapshot: bool) -> T:
-    return await work(tr.client.snapshot if is_snapshot else tr.client)
+    return await tr.client._with_ttls(work(tr.client.snapshot if is_snapshot else tr.client))
 
 
 def listed[T](db: object, given: Iterable[T], name: str) -> list[T]:
