@@ -47,10 +47,8 @@ BUGS: Final = (
         0,
         "A failure that was given a transaction commits alone.",
         (
-            Edit(
-                "kvorum_client.queues.aio:AsyncQueue.fail",
-                (('self._within(tr, "fail", ', "self.db.client.run("), ("if tr is not None:", "if False:")),
-            ),
+            Edit("kvorum_client.queues.aio:AsyncQueue.fail", (('self._within(tr, "fail", ', "self.db.client.run("),)),
+            Edit("kvorum_client.queues.jobs:Jobs.fail", (("claim.fails_with = tr", "pass"),)),
         ),
         kinds=("downtime",),
     ),
