@@ -7,7 +7,7 @@ from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Mapping
 
 BYTES_MAX: Final = 8 * 1024 * 1024
 KEY_BYTES: Final = 400
@@ -18,7 +18,7 @@ TTL_AGE_S_MAX: Final = 0.25
 """So long a TTL counts as the time that is left. Counting it down could end early: the cluster's clock may pause."""
 
 type Values = dict[bytes, bytes | None]
-type Page = tuple[Values, bytes | None]
+type Page = tuple[dict[bytes, bytes], bytes | None]
 """A part of a range, and the first key that it leaves out."""
 
 
@@ -56,6 +56,6 @@ class Memory:
         return left_ms / 1000 if left_ms >= 0 and now < read_at + TTL_AGE_S_MAX else None
 
 
-def size_of(values: Values) -> int:
+def size_of(values: Mapping[bytes, bytes | None]) -> int:
     """The bytes that remembering takes."""
     return KEY_BYTES * (1 + len(values)) + sum(map(len, values)) + sum(map(len, filter(None, values.values())))

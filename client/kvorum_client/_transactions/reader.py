@@ -21,7 +21,7 @@ from kvorum_client._transactions.overlay import DEFAULT_FAMILY, ConflictSet, fam
 from kvorum_client.errors import ConflictError, KvorumError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Mapping
 
     from kvorum_client._calls.calls import Caller
     from kvorum_client._transactions.contention import Contender
@@ -146,11 +146,9 @@ class Reader:
         if not (asked := [key for key in keys if key not in known]):
             return known
         with_ttl = self.wants_ttls and not family
-        results = await look_up(
-            self.read, asked, {"column_family": family, "keys_only": keys_only, "with_ttl": with_ttl}
-        )
-        found = [(UNREAD if keys_only else each.value or b"") if each.found else None for each in results]
-        values = dict(zip(asked, found, strict=True))
+        fields = {"column_family": family, "keys_only": keys_only, "with_ttl": with_ttl}
+        results = await look_up(self.read, asked, fields)
+        values = dict(zip(asked, _values_found(results, keys_only=keys_only), strict=True))
         ttls = {key: each.ttl_ms for key, each in zip(asked, results, strict=True) if each.found} if with_ttl else None
         self._remember(family, values, ttls)
         return known | values
@@ -159,19 +157,31 @@ class Reader:
         """A part of a range at the read version. With ``keys_only`` its values are empty."""
         if page := self._recent().pages.get(request := (asked, family, reverse, keys_only)):
             return page
+        reply = await self._ask_for_page(asked, family, reverse=reverse, keys_only=keys_only)
+        if reply is None:
+            return {}, None
+        values: dict[bytes, bytes]
+        if keys_only:
+            values = dict.fromkeys(reply.keys, UNREAD)
+            known = self._recent().recall(family_name(family), values, keys_only=False)
+            memory = self._remember(family, values | known)
+        else:
+            values = {pair.key: pair.value for pair in reply.key_values}
+            memory = self._remember(family, values, _ttls_in_page(reply))
+        page = values, reply.next_key if reply.has_more else None
+        if memory is not None:
+            memory.pages[request] = page
+            memory.room -= len(asked.begin) + len(asked.end)
+        return page
+
+    def _ask_for_page(
+        self, asked: PageRequest, family: str | None, *, reverse: bool, keys_only: bool
+    ) -> Awaitable[Any]:
         fields: dict[str, object] = {"begin_key": asked.begin, "end_key": asked.end, "limit": asked.limit}
         fields |= {"reverse": reverse or None, "column_family": family}
-        if with_ttl := self.wants_ttls and not (family or keys_only or self.version is None):  # getRange tells none
+        if self.wants_ttls and not (family or keys_only or self.version is None):  # getRange has no such field
             fields["with_lifetimes"] = True
-        if (reply := await self.read("getKeys" if keys_only else "snapshotGetRange", fields, family)) is None:
-            return {}, None
-        values: Values = dict.fromkeys(reply.keys, UNREAD) if keys_only else {p.key: p.value for p in reply.key_values}
-        page, ttls = (values, reply.next_key if reply.has_more else None), None
-        if with_ttl and reply.lifetimes is not None:
-            ttls = dict.fromkeys(values) | {reply.key_values[each.index].key: each.ttl_ms for each in reply.lifetimes}
-        if memory := self._remember(family, values, ttls, keys_only=keys_only):
-            memory.pages[request] = page
-        return page
+        return self.read("getKeys" if keys_only else "snapshotGetRange", fields, family)
 
     def known_ttl(self, key: bytes) -> float | None:
         """See `Memory.ttl`."""
@@ -184,19 +194,13 @@ class Reader:
         return memory
 
     def _remember(
-        self,
-        family: str | None,
-        values: Values,
-        ttls: dict[bytes, int | None] | None = None,
-        *,
-        keys_only: bool = False,
+        self, family: str | None, values: Mapping[bytes, bytes | None], ttls: dict[bytes, int | None] | None = None
     ) -> Memory | None:
         if (size := size_of(values)) > BYTES_MAX:
             return None
         memory = self._recent(size)
         memory.room -= size
-        known = memory.values[family_name(family)]
-        known |= {key: UNREAD for key in values if key not in known} if keys_only else values
+        memory.values[family_name(family)].update(values)
         if ttls:
             now = the_loop().time()
             memory.ttls |= {key: (left_ms, now) for key, left_ms in ttls.items()}
@@ -302,6 +306,17 @@ class Reader:
         except KvorumError as problem:
             pass_on(problem)
             return None
+
+
+def _values_found(results: list[Any], *, keys_only: bool) -> list[bytes | None]:
+    return [(UNREAD if keys_only else each.value or b"") if each.found else None for each in results]
+
+
+def _ttls_in_page(reply: Any) -> dict[bytes, int | None] | None:
+    if (lifetimes := getattr(reply, "lifetimes", None)) is None:
+        return None
+    left_ms = {each.index: each.ttl_ms for each in lifetimes}
+    return {pair.key: left_ms.get(index) for index, pair in enumerate(reply.key_values)}
 
 
 def means_unknown_family(problem: KvorumError, family: str | None) -> bool:

@@ -388,7 +388,8 @@ class Transaction:
         if conflict:
             await self._reader.begin_read((name, begin, stop))
         while (page := read.next_page()) is not None:
-            read.feed(*await self._reader.stored_page(page, family, reverse=reverse, keys_only=keys_only))
+            values, next_key = await self._reader.stored_page(page, family, reverse=reverse, keys_only=keys_only)
+            read.feed(values.items(), next_key)
         if conflict:
             self._reader.conflicts.add_range(name, read.read_begin, read.read_end)
         return read.pairs

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Literal
 
 from kvorum_client.tables import _writing
-from kvorum_client.tables._writing import Write, keeping_ttl, lasts
+from kvorum_client.tables._writing import Write, keeping_ttl, without_end
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -31,7 +31,7 @@ async def put[R](
 ) -> None:
     """Store what `Records.rows` has given."""
     keeps_ttl = existing == "keep"
-    lasting = {key for key in rows if ttl_s is None and lasts(tr, place.records + key)}
+    lasting = without_end(tr, place, rows if ttl_s is None else ())
     # The stored indexes are usually those of this code, so their entries are read in the same request.
     likely = [] if keeps_ttl or len(lasting) == len(rows) else records.exclusive_entries(place, rows)
     reads = tr.get_many([place.definition, *map(place.records.__add__, rows), *likely])

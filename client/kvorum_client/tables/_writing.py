@@ -149,9 +149,10 @@ async def times_left(tr: Transaction, records: list[bytes]) -> list[float | None
     return [None if left == math.inf else min(max(left or 0, shortest), longest) for left in lefts]
 
 
-def lasts(tr: Transaction, record: bytes) -> bool:
-    """Whether the transaction has read that a record has no end, and has not written it since."""
-    return tr._reader.known_ttl(record) == math.inf and not tr.written(record)[0]  # noqa: SLF001 - of this package
+def without_end(tr: Transaction, place: Place, keys: Iterable[bytes]) -> set[bytes]:
+    """The keys whose records the transaction has read to have no end, and has not written since."""
+    ttl, stem = tr._reader.known_ttl, place.records  # noqa: SLF001 - of this package
+    return {key for key in keys if ttl(stem + key) == math.inf and not tr.written(stem + key)[0]}
 
 
 async def keeping_ttl(tr: Transaction, place: Place, write: Write) -> Write:

@@ -44,6 +44,7 @@ async def store():
     ],
 )
 async def test_second_read_is_no_request_and_still_conflicts(store, first, second):
+    """Also if the first was a snapshot read."""
     client, counter = store
     tr, expected = client.transaction(), await READS[second](client.transaction())
     await READS[first](tr)
@@ -55,6 +56,16 @@ async def test_second_read_is_no_request_and_still_conflicts(store, first, secon
         await tr.commit()
 
 
+async def test_keys_do_not_displace_their_values(store):
+    """A read of only the keys may follow that of a value."""
+    client, counter = store
+    tr = client.transaction()
+    await tr.get(b"k")
+    await tr.get_keys()
+    assert await counter.of(tr.get(b"k")) == []
+
+
+@pytest.mark.slow
 async def test_random_reads_and_writes_match_a_dict(store, monkeypatch):
     """Keys without their values, two families, undone writes, and a memory that is often full."""
     client, chance = store[0], random.Random(1)
@@ -96,6 +107,7 @@ async def check_a_step(tr, chance, keys, seen):
 
 
 async def test_new_run_and_given_version_read_anew(store):
+    """Each shows the values of its own version."""
     client, seen = store[0], []
     before = await client.transaction().get_read_version()
 
@@ -122,6 +134,7 @@ def deep_size(root):
 
 @pytest.mark.parametrize("value_bytes", [1, 600])
 async def test_memory_keeps_its_bound_and_the_latest_reads(store, monkeypatch, value_bytes):
+    """A read above the bound is not remembered at all."""
     client, counter = store
     monkeypatch.setattr(memory, "BYTES_MAX", limit := 200_000)
     keys = [b"key %05d" % number for number in range(1000)]
@@ -139,6 +152,7 @@ async def test_memory_keeps_its_bound_and_the_latest_reads(store, monkeypatch, v
 
 @simulated
 async def test_remembered_key_that_expires_is_a_conflict(site):
+    """Until then, the transaction shows the key as its version has it."""
     db, _ = await connect(site, "A")
     await db.client.set(b"k", b"old", ttl_s=1)
     tr = db.client.transaction()

@@ -24,6 +24,7 @@ async def traces(program, job):
 
 @pytest.mark.parametrize("state", ["done", "dead", "cancelled"])
 def test_blocking_delete_leaves_nothing_of_a_job(state, monkeypatch):
+    """Not its large arguments and result, its progress or its key; and it joins a transaction."""
     monkeypatch.undo()  # the virtual clock
     with kvorum.connect("memory:") as db:
         app = kvorum.Tasks(db)
@@ -69,6 +70,7 @@ async def test_running_job_is_deleted_only_after_its_cancellation(site):
 @pytest.mark.parametrize("is_joined", [False, True])
 @simulated
 async def test_followers_that_were_not_told_yet_get_the_result(site, monkeypatch, is_joined):
+    """One commit tells only some of them."""
     monkeypatch.setattr(joins, "FOLLOWERS", 1)
     program = Program(site, "a")
     first = await program.plain.aenqueue(7)
@@ -85,6 +87,7 @@ async def test_followers_that_were_not_told_yet_get_the_result(site, monkeypatch
 
 @simulated
 async def test_follower_takes_its_copies_along_and_its_own_followers_are_cancelled(site):
+    """They hear of the cancellation, and not that the job is gone."""
     program = await Program(site, "a").work()
     done, delayed = await program.plain.aenqueue(7), await program.plain.using(delay=600).aenqueue(8)
     await done.aresult(10)
@@ -103,6 +106,7 @@ async def test_follower_takes_its_copies_along_and_its_own_followers_are_cancell
 
 @simulated
 async def test_cancelled_job_stays_while_it_keeps_two_jobs_of_a_key_apart(site):
+    """The last of a line can go at once."""
     program = Program(site, "a")
     store, run = program.app.store, program.db.client.run
     first = await program.plain.using(key="k").aenqueue(1)
