@@ -107,17 +107,20 @@ def _count(program: str, folder: Path, checkout: Path, seed: int) -> dict[str, d
     }
 
 
-def _modules_of_get(folder: Path, checkout: Path) -> Counter[str]:
+def _python(checkout: Path, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    environment = {
+        "PYTHONPATH": os.pathsep.join(str(checkout / package) for package in PACKAGES),
+        "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", ""),
+    }
+    command = [sys.executable, "-P", *arguments]
+    return subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=True)
+
+
+def _modules_of_get(url: str, checkout: Path) -> Counter[str]:
     """How many modules of each package the command imports to read a key from a real node."""
-    with Kvorum(folder, nodes=1) as cluster:
-        with kvorum.connect(cluster.url) as db:
-            db.set("key", "value")
-        command = [sys.executable, "-P", "-v", "-m", "kvorum", "get", "--url", cluster.url, "key"]
-        environment = {
-            "PYTHONPATH": os.pathsep.join(str(checkout / package) for package in PACKAGES),
-            "LD_LIBRARY_PATH": os.environ.get("LD_LIBRARY_PATH", ""),
-        }
-        done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=PATIENCE_S, check=True)
+    with kvorum.connect(url) as db:
+        db.set("key", "value")
+    done = _python(checkout, "-v", "-m", "kvorum", "get", "--url", url, "key")
     # -v names every module that is loaded; `-X importtime` misses those of `importlib.import_module`.
     return Counter(re.findall(r"^import '(\w+)", done.stderr, re.MULTILINE))
 
@@ -140,7 +143,11 @@ def run(harness: Harness) -> None:
     has_memory_cache = (checkout / "service" / "kvorum" / "cache").is_dir()
     for program in ("calls", "large", "bulk", *(["site"] if has_memory_cache else [])):
         parts |= _count(program, harness.folder / program, checkout, options.seed)
-    parts["kvorum get: caller: modules"] = _modules_of_get(harness.folder, checkout)
+    with Kvorum(harness.folder, nodes=1) as cluster:
+        parts["kvorum get: caller: modules"] = _modules_of_get(cluster.url, checkout)
+        if (checkout / "client" / "kvorum_client" / "tables").is_dir():
+            counts = json.loads(_python(checkout, HERE / "everyday.py", cluster.url).stdout)
+            parts |= {f"{work}: all: requests": methods for work, methods in counts.items()}
     prices = {name: float(f"{sum(counts.values()):.5g}") for name, counts in parts.items()}
     harness.figures |= {"prices": prices, "recorded": before, "parts": parts}
     if options.record:
