@@ -77,7 +77,7 @@ async def test_other_writes_pass_those_that_wait(site, monkeypatch, narrow):
         monkeypatch.setattr(sessions, "OPEN_MAX", 2)
         monkeypatch.setattr(sessions, "WRITES_MAX", 4)
     writes = [asyncio.create_task(db.increment(key)) for key in COUNTERS]
-    await asyncio.sleep(0.01)
+    await site.until(lambda: leader(site).statistics().refusals)
 
     await db.set("other", 1)
     assert not any(write.done() for write in writes)
