@@ -89,12 +89,12 @@ def profile() -> str:
 
 
 @pytest.fixture
-def new_namespace(request: pytest.FixtureRequest, artifacts: Path, profile: str) -> Iterator[Callable[[], str]]:
+def new_namespace(request: pytest.FixtureRequest, artifacts: Path, profile: str) -> Iterator[Callable[..., str]]:
     """Make namespaces, which are deleted with everything in them; after a failure their story is kept first."""
     names: list[str] = []
 
-    def make() -> str:
-        name = f"kvorum-e2e-{uuid.uuid4().hex[:8]}"
+    def make(name: str = "") -> str:
+        name = name or f"kvorum-e2e-{uuid.uuid4().hex[:8]}"
         labels = {"app.kubernetes.io/part-of": "kvorum-e2e", **PROFILES[profile]}
         Kubectl().apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
         say(f"namespace {name}")

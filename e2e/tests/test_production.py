@@ -1,4 +1,4 @@
-"""The install page's commands give a cluster for production, in whose pods the runbooks' commands work."""
+"""The manual's commands run on top of the values for production, and the runbooks' commands work in those pods."""
 
 from __future__ import annotations
 
@@ -6,23 +6,24 @@ import json
 import re
 import subprocess
 import time
+import uuid
 from urllib.parse import urlsplit
 
 import pytest
 import yaml
 
 from cluster import monitoring
-from cluster.commands import Kubectl, not_yet, run, say, wait_until
+from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
+from cluster.pages import COMMAND_S, kubeconfig_for
 from cluster.programs import program
 from cluster.prometheus import substituted, variables_of
-from cluster.release import CHART, PROXIED, ROOT
-from cluster.teardown import delete_namespaces
+from cluster.release import CHART, PROXIED, ROOT, Release
+from tests.support.markdown import INDENTED, code
 from tests.support.object_store import BUCKET
 from tests.unit.status.advised import REFUSED, for_a_pod
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
 
-PAGE = (ROOT / "docs/operations/install.md").read_text(encoding="utf-8")
 PREFIX = f"s3://{BUCKET}/kvorum/"
 WRITER = """
 import itertools, time, kvorum
@@ -34,36 +35,77 @@ with kvorum.connect() as db:
 """
 
 
+def printed(page, heading, containing):
+    """The first block of commands below a heading that has this text."""
+    text = (ROOT / "docs/operations" / page).read_text(encoding="utf-8")
+    section = text.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    return next(block for block in code(section, INDENTED) if containing in block)
+
+
+class Operator:
+    """Types the manual's commands. Only the names of namespaces and of the bucket are replaced: yours may exist."""
+
+    def __init__(self, image, store, folder, new_namespace):
+        self._folder, self._new_namespace = folder, new_namespace
+        self._prefix = f"kvorum-e2e-{uuid.uuid4().hex[:8]}"
+        self.release, self.drill = (Release(f"{self._prefix}-{name}", image) for name in ("data", "drill"))
+        self.shop = Kubectl(f"{self._prefix}-shop")
+        (folder / "helm").symlink_to(CHART.parent)
+        (folder / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in store.variables.items()))
+        self.values = self._adapted_values(store)
+
+    def _renamed(self, text):
+        namespaces = r"(?:(?<=namespace )|(?<=configmap kvorum-))(data|shop|drill)\b|\bshop(?=/web)"
+        return re.sub(namespaces, rf"{self._prefix}-\g<0>", text).replace("my-bucket", BUCKET)
+
+    def _adapted_values(self, store):
+        """Only what this cluster can't give differs from the file."""
+        values = yaml.safe_load(self._renamed((CHART / "values-production.yaml").read_text()))
+        values["image"]["repository"], _, values["image"]["tag"] = self.release.image.rpartition(":")
+        values["backup"]["ports"] = [urlsplit(store.endpoint).port]
+        values["networkPolicy"] = {"enabled": PROXIED["networkPolicy.enabled"]}
+        nodes = Kubectl().get("nodes")["items"]
+        if sum(not node["spec"].get("taints") for node in nodes) < 3:
+            values["affinityPreset"] = "soft"
+        if sum(int(node["status"]["capacity"]["cpu"]) for node in nodes) < 12:
+            values["resources"]["requests"]["cpu"] = "100m"
+        if not Kubectl()("get", "customresourcedefinitions", *monitoring.CRDS, "--ignore-not-found"):
+            del values["metrics"]
+        return values
+
+    def type(self, commands):
+        """The output. The fixture makes each namespace, so that it deletes them afterwards."""
+        (self._folder / "values.yaml").write_text(json.dumps(self.values))
+        script = re.sub(r"(?m)^kubectl create namespace (\S+)\n", self._create, self._renamed(commands))
+        output = run(["bash", "-euo", "pipefail", "-c", script], directory=self._folder, timeout_s=2 * COMMAND_S)
+        say(f"$ {script}\n{output}")
+        return output
+
+    def _create(self, line):
+        self._new_namespace(line[1])
+        return ""
+
+    def install(self):
+        """Helm's notes, and the output of the commands after it."""
+        return self.type(printed("install.md", "Install for production", "helm install"))
+
+    def start_program(self, notes):
+        """The pod that the notes print. Returns its URL."""
+        self.type(printed("install.md", "Let a program in", "create serviceaccount"))
+        namespace, text = re.search(r"here in the namespace (\S+);.*?\n\n(.*?)\n\n", notes, re.DOTALL).groups()
+        shown, pod = yaml.safe_load(text)["spec"], program("program", self.release, "unused", WRITER)
+        pod["spec"] |= shown | {"containers": [pod["spec"]["containers"][0] | shown["containers"][0]]}
+        Kubectl(namespace).apply(pod)
+        wait_until(lambda: "wrote" in self.shop("logs", "program") or not_yet("no write"), "the program writes", 240)
+        return shown["containers"][0]["env"][0]["value"]
+
+
 @pytest.fixture
-def shop(release):
-    """The values make this namespace."""
-    yield Kubectl(f"{release.namespace}-shop")
-    delete_namespaces([f"{release.namespace}-shop"])
-
-
-def adapted_values(release, shop, store):
-    """Beside the names, only what this cluster can't give differs from the file."""
-    text = (CHART / "values-production.yaml").read_text()
-    values = yaml.safe_load(re.sub(r"(?:(?<=name: )|(?<=namespace: ))shop\b|shop(?=/web)", shop.namespace, text))
-    values["image"]["repository"], _, values["image"]["tag"] = release.image.rpartition(":")
-    values["backup"] |= {"to": PREFIX, "ports": [urlsplit(store.endpoint).port]}
-    values["networkPolicy"] = {"enabled": PROXIED["networkPolicy.enabled"]}
-    if len(Kubectl().get("nodes")["items"]) < 3:
-        values["affinityPreset"], values["resources"]["requests"]["cpu"] = "soft", "100m"
-    if not release.kubectl("get", "customresourcedefinitions", *monitoring.CRDS, "--ignore-not-found"):
-        del values["metrics"]
-    return values
-
-
-def install(release, values, store, folder):
-    """The scenario's namespace exists already."""
-    (folder / "helm").symlink_to(CHART.parent)
-    (folder / "values.yaml").write_text(json.dumps(values))
-    (folder / "bucket.env").write_text("".join(f"{name}={value}\n" for name, value in store.variables.items()))
-    section = PAGE.partition("\n## Install for production\n")[2].partition("\n## ")[0]
-    for line in re.findall(r"^    (.*--namespace data.*)", section, re.MULTILINE):
-        command = line.replace("--namespace data", f"--namespace {release.namespace}")
-        say(f"$ {command}\n{run(command.split(), directory=folder, timeout_s=330)}")
+def operator(image, store, tmp_path, new_namespace, monkeypatch):
+    """With the namespace set, as the install page asks."""
+    made = Operator(image, store, tmp_path, new_namespace)
+    monkeypatch.setenv("KUBECONFIG", kubeconfig_for(made.release.namespace, tmp_path))
+    return made
 
 
 def in_pod(release, *words, given=""):
@@ -116,15 +158,60 @@ def check_commits_across_a_failover(release, shop, folder):
     release.ready(3)
 
 
-def test_one_install_gives_a_cluster_for_production(release, shop, store, tmp_path):
+def orders(release, url):
+    """The keys that the program has written, or the first three."""
+    return in_pod(release, "kvorum", "range", "--url", url, "--limit=3").stdout
+
+
+def check_own_shell(operator):
+    """The commands that fetch the CA and a token."""
+    _, *fetch, _ = printed("install.md", "From your own shell", "ca.crt").splitlines()
+    ca = operator.type("\n".join([*fetch, "test -s token", "cat ca.crt"]))
+    assert ca.strip() == in_pod(operator.release, "cat", "/etc/kvorum-tls/ca.crt").stdout.strip()
+
+
+@pytest.mark.smoke
+def test_manual_leads_from_the_installation_to_a_drill(operator):
+    """The program may not write to another subspace, and the copy has its first orders."""
+    release = operator.release
+    url = operator.start_program(operator.install())
+    foreign = "import kvorum; kvorum.connect(input()).set('key', 1)"
+    with pytest.raises(CommandError, match="PermissionDenied"):
+        operator.shop("exec", "--stdin", "program", "--", "python", "-c", foreign, given=url.replace("/shop?", "/hr?"))
+    check_own_shell(operator)
+    assert in_pod(release, "kvorum", "check").stdout.endswith("\ngood: 3 voters of 3 members checked\n")
+
+    for _ in range(2):
+        assert ".snapshot" in operator.type(printed("backup.md", "On Kubernetes", "create job"))
+
+    operator.type(printed("restore.md", "Run a restore drill", "helm install"))
+    copied = orders(operator.drill, url.replace(release.namespace, operator.drill.namespace))
+    assert "order" in copied
+    assert copied == orders(release, url)
+
+
+@pytest.mark.smoke
+def test_rendered_chart_is_applied_again_with_other_values(operator):
+    """The new values change the pods of all jobs and of the servers."""
+    operator.type(printed("install.md", "Install for production", "helm install").partition("helm install")[0])
+    command = printed("other-tools.md", "`helm template` and `kubectl apply`", "helm template")
+    for label in ("first", "second"):
+        operator.values |= {"podLabels": {"round": label}, "jobs": {"podLabels": {"round": label}}}
+        operator.type(command.replace(" |", " --values values.yaml |"))
+        operator.type("kubectl rollout status statefulset kvorum --timeout=5m")
+        operator.type(
+            "kubectl wait jobs -l app.kubernetes.io/component=certificates --for=condition=complete --timeout=5m"
+        )
+
+    assert len(operator.release.kubectl.get("pods", "--selector=round=second,controller-revision-hash")["items"]) == 3
+    assert in_pod(operator.release, "kvorum", "check").returncode == 0
+
+
+def test_one_install_gives_a_cluster_for_production(operator, tmp_path):
     """The runbooks' commands come last, because some of them change the cluster. Many fail for want of a queue."""
     monitoring.needed()
-    install(release, adapted_values(release, shop, store), store, tmp_path)
-    writer = program("program", release, "shop", WRITER)
-    writer["spec"]["serviceAccountName"] = "web"
-    url = writer["spec"]["containers"][0]["env"][0]["value"]
-    shop.apply(writer)
-    wait_until(lambda: "wrote" in shop("logs", "program") or not_yet("no write"), "the program writes", 240)
+    release, shop = operator.release, operator.shop
+    url = operator.start_program(operator.install())
 
     check_access(release, url)
     check_backups(release)

@@ -113,6 +113,7 @@ def test_certificate_of_the_pods_is_an_administrators_only_with_a_ca_of_their_ow
     ],
 )
 def test_pod_in_the_notes_is_one_programs_and_never_an_administrators(users, account, path):
+    """The account and the subspace are of the same user, whichever name comes first."""
     text = notes(file=yaml.dump({"access": {"users": users}}))
     assert re.findall(r"serviceAccountName: (\w+).*?:9090/(\S+)\?", text, re.DOTALL) == [(account, path)]
 

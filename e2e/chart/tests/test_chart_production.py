@@ -19,6 +19,7 @@ def names(made):
 
 
 def test_values_make_the_administrator_and_own_nothing_of_the_program():
+    """Helm's notes find nothing to warn of."""
     made, said = names(render(file=VALUES)), notes(file=VALUES)
 
     assert ("ServiceAccount", "data", "ops") in made
@@ -29,6 +30,7 @@ def test_values_make_the_administrator_and_own_nothing_of_the_program():
 
 
 def test_drill_shares_no_object_with_production_and_has_no_job_or_alert_for_backups():
+    """Outside a restore, a proof without backups is still refused."""
     page = (ROOT / "docs/operations/restore.md").read_text()
     (values,) = re.findall(r"helm install .* --namespace drill .* --set (\S+)", page)
     drill = render(values, file=VALUES, flags=("--namespace", "drill"))
@@ -53,6 +55,7 @@ def test_second_apply_changes_no_job(change):
 
 
 def test_upgrade_has_the_job_that_the_manual_names():
+    """Only an installation gives the name a hash."""
     assert ("Job", "data", "kvorum-pull-image-and-check") in names(render(flags=("--is-upgrade",)))
 
 
@@ -66,11 +69,13 @@ def test_upgrade_has_the_job_that_the_manual_names():
     ],
 )
 def test_global_registry_counts_unless_the_image_has_its_own(value, image):
+    """In every container."""
     text = template("global.imageRegistry=mirror.example", "image.tag=v1", value)
     assert set(re.findall(r"(?m)^ +image: (\S+)$", text)) == {f"{image}:v1"}
 
 
 def test_global_pull_secrets_are_added_once():
+    """A parent chart may list names or objects."""
     made = render(file="global: {imagePullSecrets: [a, {name: b}]}\nimage: {pullSecrets: [{name: b}]}")
     pods = [each["spec"]["template"]["spec"] for each in made if each["kind"] in {"Job", "StatefulSet"}]
 

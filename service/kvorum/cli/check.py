@@ -34,7 +34,6 @@ if TYPE_CHECKING:
 
     from kvorum.cli.nodes import Node
     from kvorum.status.page import Page, Placement
-    from kvorum.status.survey import Problem
     from kvorum_client import Member, NodeStatus
 
 PAUSE_S: Final = 0.25
@@ -81,7 +80,7 @@ def _as_json(report: Report) -> dict[str, object]:
     }
 
 
-def _verdict(reports: list[Report], failed: int, flaws: list[str], absent: list[Problem]) -> str:
+def _verdict(reports: list[Report], failed: int, flaws: list[str], absent: int) -> str:
     fault = f"{failed} failed" if failed else "see access" if flaws else "pods are missing" if absent else ""
     verdict = f"NOT GOOD, {fault}" if fault else "good"
     return f"{verdict}: {sum(report.member.voter for report in reports)} voters of {len(reports)} members checked"
@@ -300,5 +299,5 @@ async def check(
         lines += map("access: {}".format, flaws)
         risks = placement_rules.problems(Survey(pages.values()))
         print(*lines, *placement_rules.describe_placement(placement), *risks, *absent, sep="\n")
-        print(_verdict(reports, len(bad), flaws, absent))
+        print(_verdict(reports, len(bad), flaws, len(absent)))
     return ExitCode.DONE if is_good else ExitCode.FAILED

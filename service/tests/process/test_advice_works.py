@@ -74,6 +74,7 @@ async def check_in_pod(node, *options):
 
 @pytest.mark.slow
 async def test_check_in_a_pod_shows_its_certificate_and_gives_no_verdict_without_one(pod, tmp_path, monkeypatch):
+    """A refused write says nothing about the cluster's health."""
     node, _ = pod
     checked = await check_in_pod(node)
     assert (checked.exit_code, checked.stdout.splitlines()[-1]) == (0, "good: 1 voters of 1 members checked")

@@ -126,7 +126,7 @@ def test_documentation_builds_and_every_link_leads_somewhere():
 
 # --- the README and the pages for operators ------------------------------------------------------------------------
 
-ELSEWHERE = re.compile(r"\s*(make|docker|kubectl|helm|export PATH=)")
+ELSEWHERE = re.compile(r"\s*(make|docker|(\w+=\$\()?kubectl|helm|export PATH=)")
 """Blocks that need Kubernetes, call this very test, or say where the commands are."""
 SERVE = re.compile(r"^.*\bkvorum serve\b.*&$", re.MULTILINE)
 STARTED = """
