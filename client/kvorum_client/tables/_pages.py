@@ -31,10 +31,12 @@ class Span(NamedTuple):
             low, high = (low, min(high, gap)) if reverse else (max(low, gap), high)
         return await tr.get_range(low, high, limit=size, reverse=reverse) if low < high else []
 
-    async def until_its_last_key(self, tr: Reads) -> Span:
-        """The span without the keys that are appended later."""
-        last = [pair.key[len(self.stem) :] + b"\0" for pair in await self.read(tr, None, 1, reverse=True)]
-        return Span(self.stem, self.range()[0][len(self.stem) :] or b"\0", last[0]) if last else self
+    async def until_its_last_key(self, tr: Reads, *, reverse: bool) -> Span:
+        """The span up to the key that a walk in this direction would now reach last."""
+        if not (pairs := await self.read(tr, None, 1, reverse=not reverse)):
+            return self
+        low, last = self.range()[0][len(self.stem) :] or b"\0", pairs[0].key[len(self.stem) :]
+        return self._replace(begin=last) if reverse else Span(self.stem, low, last + b"\0")
 
 
 def gap_after(key: bytes, *, reverse: bool) -> bytes:

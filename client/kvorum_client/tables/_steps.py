@@ -78,8 +78,8 @@ class Steps[R]:
         span, gap, records = self._at.span or await self._range.span(tr), self._at.gap, self._at.records
         pairs = await self._range.pairs(tr, span, gap, records, reverse=self._reverse)
         gap = gap_after(pairs[-1].key, reverse=self._reverse) if len(pairs) == records else None
-        if gap and self._at.span is None and not self._reverse:
-            span = await span.until_its_last_key(tr)
+        if gap and self._at.span is None:
+            span = await span.until_its_last_key(tr, reverse=self._reverse)
         defined, found = await self._range.fetch(tr, pairs)
         fitting = len(found) * BYTES // (1 + sum(len(stored or b"") for _, _, stored in found))
         self._next = _Position(span, gap, max(min(fitting, 10 * records, RECORDS_MAX), 1))

@@ -194,10 +194,9 @@ class Place:
 
     def _must_have_types(self, found: Definition, paths: Iterable[str]) -> None:
         for path in paths:
-            stored, own = found.types.get(path), self.type_of(path)
+            stored, own, is_key = found.types.get(path), self.type_of(path), path in self.key_fields
             # A key is packed as its value is, so the table can tell its type later, as for a forward reference.
-            if stored and own and stored != own and (path, stored) != (found.key, "other"):
-                is_key = path in self.key_fields
+            if stored and own and stored != own and not (is_key and stored == "other"):
                 way_out = "use a new table" if is_key else "use a new field, or drop its indexes and rewrite"
                 msg = f"the table {self.name!r} sorts the field {path!r} as {stored}, not as {own}: {way_out}"
                 raise InvalidRequestError(msg)

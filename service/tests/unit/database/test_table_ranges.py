@@ -4,7 +4,7 @@ import asyncio
 import itertools
 import random
 from dataclasses import dataclass, field, replace
-from typing import Annotated
+from typing import Annotated, Any
 from uuid import UUID
 
 import pydantic
@@ -180,6 +180,17 @@ def test_each_field_of_a_key_is_converted(db):
     assert [events.get(db, ("Acme", record.id))] == events.page(db, "ACME").items == [record]
 
 
+def test_each_field_of_a_key_may_get_its_type_later(db):
+    """Keys are packed as their values are, so the stored ones stay right."""
+    untyped = pydantic.create_model("Event", tenant=Any, id=Any)
+    earlier, (events, *_) = kvorum.Table("event", untyped, key=("tenant", "id")), tables()
+    earlier.prepare(db)
+    earlier.put(db, untyped(tenant="a", id=1))
+    events.prepare(db)
+
+    assert events.get(db, ("a", 1)) == Event("a", 1)
+
+
 @pytest.mark.parametrize(
     ("call", "words"),
     [
@@ -205,15 +216,16 @@ def test_mistakes_get_clear_errors(db, call, words):
 
 
 @pytest.mark.usefixtures("small_steps")
-def test_items_end_although_the_loop_moves_records_ahead(db):
+@pytest.mark.parametrize("shift", [100, -100])
+def test_items_end_although_the_loop_moves_records_ahead(db, shift):
     """Each record would otherwise come again."""
     events, by_time, _ = tables()
     events.prepare(db)
     events.put_many(db, [Event("a", number, number) for number in range(7)])
-    for event in itertools.islice(by_time.items(db, "a"), 20):
-        events.put(db, replace(event, at=event.at + 100))
+    for event in itertools.islice(by_time.items(db, "a", reverse=shift < 0), 20):
+        events.put(db, replace(event, at=event.at + shift))
 
-    assert [event.at for event in events.items(db)] == [*range(100, 107)]
+    assert [event.at for event in events.items(db)] == [*range(shift, shift + 7)]
 
 
 @pytest.mark.slow
