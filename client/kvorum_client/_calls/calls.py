@@ -73,7 +73,7 @@ _AWAITS_DELETION: Final = "relies on the absence of an expired key"
 """In the text of the refusal of such a commit, which has no code of its own."""
 
 _PARKED_PAUSE_S: Final = 0.002
-"""A parked commit pauses up to so long for each open write: all of them together ask under 1,000 times a second."""
+"""A parked commit pauses up to so long for each open write: soon all together ask under 1,000 times a second."""
 
 NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
 """Methods whose replies show no data, or only those of a version that the client named."""
@@ -581,7 +581,8 @@ class Caller:
             self._throttle.passed(deadline)
             if self.sessions is not None:
                 self.sessions.park(fields.get("client_id"), fields.get("request_id"))
-            longest_s = min(_PARKED_PAUSE_S * len(self.fence.writers), deadline.remaining / 2)
+            waited_s = deadline.loop.time() - deadline.begun  # most backlogs are over in a moment
+            longest_s = min(_PARKED_PAUSE_S * len(self.fence.writers), waited_s, deadline.remaining / 2)
             await self._sleep(self.random.uniform(longest_s / 2, longest_s), deadline)
 
     def _cause(self, name: str, failed: _Failures) -> KvorumError:

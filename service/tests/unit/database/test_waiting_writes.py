@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.statemachine.expiry import expiry
 from kvorum_client import OverloadedError
-from kvorum_client._calls import sessions
+from kvorum_client._calls import calls, sessions
 from tests.unit.database.simulation import simulated
 
 pytestmark = pytest.mark.slow
@@ -82,6 +82,23 @@ async def test_other_writes_pass_those_that_wait(site, monkeypatch, narrow):
     await db.set("other", 1)
     assert not any(write.done() for write in writes)
     assert await asyncio.gather(*writes) == [1] * len(COUNTERS)
+
+
+@simulated
+async def test_short_backlog_makes_short_waits(site, monkeypatch):
+    """The pauses are those of a client with thousands of open writes."""
+    monkeypatch.setattr(calls, "_PARKED_PAUSE_S", 1.0)
+    db = site.connect("program")
+    await db.set_many(dict.fromkeys(COUNTERS, 5), ttl=1)
+    await site.until(lambda: leader(site).lifetimes.backlog.clock_ms)
+    began = site.world.now()
+    writes = asyncio.gather(*(db.increment(key) for key in COUNTERS))
+    await site.until(lambda: not leader(site).lifetimes.deadlines)
+    backlog_s = site.world.now() - began
+
+    assert await writes == [1] * len(COUNTERS)
+    assert leader(site).statistics().refusals
+    assert site.world.now() - began < 3 * backlog_s
 
 
 @simulated
