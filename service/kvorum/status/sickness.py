@@ -95,7 +95,7 @@ def _of_waits(site: Site, node: Node) -> Iterator[Problem]:
     if advice := page.get("advice"):
         found.append((f"{name} takes no part in the cluster", advice))
     if awaited := page.get("waits_for"):
-        found.append((f"{name} waits for {awaited}", "provide that; the node then goes on by itself"))
+        found.append((f"{name} waits for {awaited}", "the node goes on by itself once it has that"))
     if other := page.get("called_from_cluster"):
         text = f"{name} is listed in cluster {other} too: clients of one may write to the other"
         found.append((text, "remove it from the members of one of them"))

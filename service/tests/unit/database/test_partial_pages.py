@@ -38,6 +38,7 @@ async def thinned(site):
 @pytest.mark.extended
 @simulated
 async def test_reads_give_what_whole_pages_would(site):
+    """Each kind of read joins the parts, in both directions and with any limit."""
     client, counter, _ = await thinned(site)
     for reverse in (False, True):
         for limit in (None, 1, 4, len(KEPT)):
@@ -52,6 +53,7 @@ async def test_reads_give_what_whole_pages_would(site):
 
 @simulated
 async def test_parts_of_a_page_are_from_one_snapshot(site):
+    """A key that is deleted between two parts is still in the page."""
     client, counter, _ = await thinned(site)
     counter.methods.clear()
     read = asyncio.create_task(client.get_range(b"k", b"l"))
@@ -66,6 +68,7 @@ async def test_parts_of_a_page_are_from_one_snapshot(site):
 @pytest.mark.parametrize("is_cleared", [False, True])
 @simulated
 async def test_joined_page_keeps_sizes_and_lifetimes_with_their_keys(site, monkeypatch, is_cleared):
+    """A lifetime names its key by an index, which moves when parts are joined."""
     client, _, version = await thinned(site)
     fields = {"begin_key": b"k", "end_key": b"l", "read_version": version}
     if is_cleared:

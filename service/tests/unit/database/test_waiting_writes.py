@@ -56,6 +56,7 @@ async def after_reading_a_range(db, key):
 @pytest.mark.parametrize("write", [increment, after_reading_the_key, after_reading_a_range])
 @simulated
 async def test_retries_stay_out_of_the_log(site, write):
+    """The state machine refuses each waiting write only once."""
     db = site.connect("program")
     await expire_counters(site, db)
     writes = asyncio.gather(*(write(db, key) for key in COUNTERS))
@@ -103,6 +104,7 @@ async def test_short_backlog_makes_short_waits(site, monkeypatch):
 
 @simulated
 async def test_write_waits_no_longer_once_its_key_is_set(site):
+    """The write ends while the backlog still lasts."""
     db = site.connect("program")
     await expire_counters(site, db)
     write = asyncio.create_task(after_reading_the_key(db, COUNTERS[0]))
@@ -115,6 +117,7 @@ async def test_write_waits_no_longer_once_its_key_is_set(site):
 
 @simulated
 async def test_write_that_is_given_up_while_it_waits_never_lands(site):
+    """A later write of the same client keeps its value."""
     db = site.connect("program")
     await expire_counters(site, db)
     write = asyncio.create_task(db.increment(COUNTERS[0]))

@@ -103,6 +103,7 @@ def deleted_before_a_restart(store):
 @pytest.mark.parametrize("reverse", [False, True])
 @pytest.mark.parametrize("story", [cleared_twice_and_restarted, written_after_the_version, deleted_before_a_restart])
 def test_each_page_ends_after_a_bounded_walk(store, monkeypatch, story, reverse):
+    """Together, the pages still have all keys."""
     monkeypatch.setattr(ranges, "DEAR_SLICES_MAX", 1)
     write(store, range(1000))
     version, numbers = story(store)
