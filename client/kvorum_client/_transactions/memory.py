@@ -14,6 +14,9 @@ KEY_BYTES: Final = 400
 """What Python needs for a key at most, beside its bytes and those of its value."""
 AGE_S_MAX: Final = 10.0
 """After this time the node is asked again. So a loop that polls a key still ends, when its version is too old."""
+RECALLS_MIN: Final = 100
+RECALLS_PER_KEY: Final = 4
+"""So many reads may follow a reply without a request. A loop that polls must not keep its event loop from running."""
 TTL_AGE_S_MAX: Final = 0.25
 """So long a TTL counts as the time that is left. Counting it down could end early: the cluster's clock may pause."""
 

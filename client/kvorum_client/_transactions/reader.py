@@ -16,7 +16,7 @@ from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import look_up
 from kvorum_client._calls.watch import watch_request
-from kvorum_client._transactions.memory import BYTES_MAX, UNREAD, Memory, size_of
+from kvorum_client._transactions.memory import BYTES_MAX, RECALLS_MIN, RECALLS_PER_KEY, UNREAD, Memory, size_of
 from kvorum_client._transactions.overlay import DEFAULT_FAMILY, ConflictSet, family_name
 from kvorum_client.errors import ConflictError, KvorumError
 
@@ -71,6 +71,7 @@ class Reader:
         """Whether it did, and neither a quorum nor the commit has vouched for the reads since."""
         self._is_outdated = self._has_unchecked_reads = False
         self._memory: Memory | None = None
+        self._recalls_left = 0
         self.wants_ttls = False
         """Whether reads of the default family also fetch TTLs, where a request can."""
 
@@ -134,7 +135,7 @@ class Reader:
 
     async def stored(self, key: bytes, family: str | None) -> bytes | None:
         """The value of a key at the read version."""
-        if (value := self._recent().values[family_name(family)].get(key, UNREAD)) is UNREAD:
+        if (value := self._for_a_read().values[family_name(family)].get(key, UNREAD)) is UNREAD:
             reply = await self.read("snapshotGet", {"key": key, "column_family": family}, family)
             value = reply.value if reply is not None and reply.found else None
             self._remember(family, {key: value})
@@ -142,7 +143,7 @@ class Reader:
 
     async def stored_many(self, keys: list[bytes], family: str | None, *, keys_only: bool) -> Values:
         """The values of some keys at the read version. With ``keys_only`` they may be empty."""
-        known = self._recent().recall(family_name(family), keys, keys_only=keys_only)
+        known = self._for_a_read().recall(family_name(family), keys, keys_only=keys_only)
         if not (asked := [key for key in keys if key not in known]):
             return known
         with_ttl = self.wants_ttls and not family
@@ -155,7 +156,7 @@ class Reader:
 
     async def stored_page(self, asked: PageRequest, family: str | None, *, reverse: bool, keys_only: bool) -> Page:
         """A part of a range at the read version. With ``keys_only`` its values are empty."""
-        if page := self._recent().pages.get(request := (asked, family, reverse, keys_only)):
+        if page := self._for_a_read().pages.get(request := (asked, family, reverse, keys_only)):
             return page
         reply = await self._ask_for_page(asked, family, reverse=reverse, keys_only=keys_only)
         if reply is None:
@@ -187,6 +188,10 @@ class Reader:
         """See `Memory.ttl`."""
         return self._recent().ttl(key, the_loop().time())
 
+    def _for_a_read(self) -> Memory:
+        self._recalls_left -= 1
+        return self._recent() if self._recalls_left >= 0 else Memory(0)
+
     def _recent(self, room: int = 0) -> Memory:
         now = the_loop().time()
         if (memory := self._memory) is None or now > memory.ends_at or room > memory.room:
@@ -196,6 +201,7 @@ class Reader:
     def _remember(
         self, family: str | None, values: Mapping[bytes, bytes | None], ttls: dict[bytes, int | None] | None = None
     ) -> Memory | None:
+        self._recalls_left = max(self._recalls_left, RECALLS_MIN + RECALLS_PER_KEY * len(values))
         if (size := size_of(values)) > BYTES_MAX:
             return None
         memory = self._recent(size)

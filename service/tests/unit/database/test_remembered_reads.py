@@ -174,6 +174,20 @@ async def test_polling_asks_the_node_from_time_to_time(site):
     assert [await counter.of(tr.get(b"k")) for _ in range(2)] == [["snapshotGet"], []]
 
 
+@pytest.mark.parametrize(
+    "read", [lambda tr: tr.get(b"k"), lambda tr: tr.get_many([b"k"]), lambda tr: tr.get_range(b"a", b"z")]
+)
+@simulated
+async def test_polling_without_a_pause_lets_the_loop_run(site, read):
+    """So a timeout ends it."""
+    tr = site.connect("A").client.transaction()
+    await read(tr)
+    with pytest.raises(TimeoutError):  # noqa: PT012 - the loop is the subject
+        async with asyncio.timeout(0.01):
+            for _ in range(100_000):
+                await read(tr)
+
+
 @simulated
 async def test_confirmed_version_does_not_show_an_earlier_one(site):
     """A page may bring more pairs than its limit, and a change of those does not hinder the confirmation."""
