@@ -50,7 +50,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         require_cluster()
     for item in scenarios:
         if not asked:
-            item.add_marker(pytest.mark.skip(reason="scenarios break things on a cluster; make e2e runs them"))
+            reason = "scenarios break things on a cluster; make e2e runs them"
+            item.add_marker(pytest.mark.skipif(not asked, reason=reason), append=False)  # before a scenario's own
         elif item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(SCENARIO_S))
 
