@@ -28,7 +28,7 @@ _FORMATS: Final = {2: "?", 4: "d", 8: "i", 10: "q", _STRING: "I", _BINARY: "I", 
 
 
 class Reader(Protocol):
-    """See the module text."""
+    """A function that decodes one message of the usual form, and returns None for anything else."""
 
     def __call__(self, data: bytes, at: int, items_max: int = 1, /) -> tuple[int, bytes, Any] | None:
         """Where the message at ``data[at]`` ends, its raw sequence id and its content; no list may have more items."""

@@ -46,7 +46,7 @@ def _ttls_of(page: Any) -> dict[bytes, float | None]:
 
 
 class Past:
-    """See the module text."""
+    """Reads a range of keys at a version that history still has, and the commits that have changed it since."""
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes, family: str | None, version: int) -> None:
         self._call = client.caller.call

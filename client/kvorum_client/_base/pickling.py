@@ -12,7 +12,7 @@ from typing import NoReturn, Self
 
 
 class NotPicklableError(TypeError, AttributeError, pickle.PicklingError):
-    """Of every kind that the inner parts raise, so that a program may catch any of them."""
+    """A refusal to be pickled. It has each type that the owner's inner parts raise, so a program may catch any."""
 
 
 class RefusesAllPicklers:

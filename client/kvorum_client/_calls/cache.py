@@ -56,7 +56,7 @@ def _is_in_finalizer() -> bool:
 
 
 class CacheCalls:
-    """Those of one client."""
+    """Makes one client's reads and writes of the memory cache, and keeps them from giving outdated values."""
 
     def __init__(self, caller: DirectCaller, consistency: str | None, new_client_id: Callable[[], bytes]) -> None:
         self._caller = caller

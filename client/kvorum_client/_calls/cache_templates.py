@@ -53,7 +53,7 @@ class Written(NamedTuple):
 
 
 class Requests:
-    """Those of one cache. Each lacks what stands before its first field, and its end."""
+    """Encodes the requests of one cache. Each lacks what stands before its first field, and its end."""
 
     def __init__(self, name: bytes, max_bytes: int | None, max_entries: int | None) -> None:
         self.fields: dict[str, object] = {"cache": name, "max_bytes": max_bytes, "max_entries": max_entries}
@@ -121,7 +121,7 @@ class Template:
 
 
 class Get(Template):
-    """Its result has a value or None for each key; for the first keys only, if those fill a reply."""
+    """The call cacheGet. Its result has a value or None for each key; only for the first keys if they fill a reply."""
 
     name, head = "cacheGet", prepared.message(prepared.CALL, b"cacheGet")
 
@@ -146,7 +146,7 @@ class Get(Template):
 
 
 class Write(Template):
-    """Its result has the fields of `Written`."""
+    """The call cacheWrite. Its result has the fields of `Written`."""
 
     name, head = "cacheWrite", prepared.message(prepared.CALL, b"cacheWrite")
     is_write = True

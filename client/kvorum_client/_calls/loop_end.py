@@ -37,7 +37,7 @@ def at_loop_end(work: Callable[[], Awaitable[None]]) -> Callable[[], None]:
 
 
 async def _other_generators() -> None:
-    """Those of the program are closed at the same time, and may still make calls."""
+    """Wait for the program's async generators, which the loop closes at the same time. They may still make calls."""
     if own := asyncio.current_task():
         own.set_name(_NAME)
     await asyncio.sleep(0)

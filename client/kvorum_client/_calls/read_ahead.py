@@ -107,7 +107,7 @@ class Backlog:
 
 
 class ReadAhead:
-    """See the module text. Callbacks and tasks get empty contexts: a context variable may refer to the watch."""
+    """Fetches a watch's events early. Callbacks and tasks get empty contexts: a variable may refer to the watch."""
 
     def __init__(self, caller: Caller, calls: Calls) -> None:
         self._caller = caller

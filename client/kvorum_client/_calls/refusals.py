@@ -18,7 +18,7 @@ ROTATION_S: Final = 120.0
 
 
 class Refusals:
-    """Those of one client."""
+    """Remembers one client's refused credentials, to judge whether a retry may succeed."""
 
     def __init__(self, token: Token | None) -> None:
         self._token = token

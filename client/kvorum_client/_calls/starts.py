@@ -20,7 +20,7 @@ _MAY_LAG: Final = LOCAL_LEVELS | {"leader", ""}
 
 
 class Starts:
-    """See the module text."""
+    """Tracks the versions at which one client's watches start, so that no later read is answered from before them."""
 
     def __init__(self) -> None:
         self.pending: list[asyncio.Task[Any]] = []

@@ -46,7 +46,7 @@ def repeats_mark(answer: bytes, sequence: int, mark: bytes) -> bool:
 
 
 class Witnesses:
-    """Those of one client. Any thread may use them; while one thread has their lines, the others go without."""
+    """Asks followers to confirm the leader, for one client. While a thread has their lines, the others go without."""
 
     def __init__(self, nodes: LeaderTracker, *, may_dial: bool) -> None:
         self.nodes = nodes

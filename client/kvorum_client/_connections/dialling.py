@@ -349,7 +349,7 @@ class Dialler:
         return connection
 
     def _other_addresses(self, connection: Connection) -> list[str]:
-        """Those of a given name, beside the one that this connection has reached."""
+        """The other IP addresses of a host name that the program gave, beside the one that this connection reached."""
         known = [each for name in self._names.values() for each in name.known] if self._address.given else []
         return [each for each in known if each not in (connection.extra_info("peername") or ())] if known[1:] else []
 

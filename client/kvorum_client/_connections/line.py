@@ -57,7 +57,7 @@ class ReplyReader(Protocol):
 
 
 class Line:
-    """See the module text. It is made and ended on the loop."""
+    """A connection that is lent to blocking threads, for one call at a time. It is made and ended on the loop."""
 
     def __init__(
         self,

@@ -28,7 +28,7 @@ _SEQUENCE: Final = slice(len(_REPLY_HEAD), len(_REPLY_HEAD) + 4)
 
 
 class WatchConnection(Connection):
-    """See the module text."""
+    """A connection to one node that any number of watches can share."""
 
     placed_for: str | None = None
     """For watches that want the leader: the leader's address when they were placed; empty if none was known."""

@@ -35,7 +35,7 @@ class Habit:
 
 
 class Habits:
-    """Those of one client."""
+    """The `Habit` of each function that one client runs in transactions."""
 
     def __init__(self) -> None:
         self._of_code: dict[object, Habit] = {}

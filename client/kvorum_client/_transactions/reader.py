@@ -50,7 +50,7 @@ _OF_THE_NEWEST: Final = {
 
 
 class Reader:
-    """It knows nothing of the transaction's writes."""
+    """Makes a transaction's reads from the cluster, at one version. It knows nothing of the transaction's writes."""
 
     def __init__(self, caller: Caller, timeout_s: float | None, contender: Contender | None) -> None:
         self._caller, self._timeout_s, self._contender = caller, timeout_s, contender

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class ScopedView(Transaction):
-    """It shares all attributes but the scope with its transaction, and equals it."""
+    """A view of a transaction with a scope of its own. It shares all other attributes with it, and equals it."""
 
     __slots__ = ("given", "whole")
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
 
 
 class UndoableOverlay(Overlay):
-    """See the module text."""
+    """An overlay of a transaction's writes that can take back its latest operations."""
 
     def __init__(self) -> None:
         super().__init__()

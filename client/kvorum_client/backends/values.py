@@ -65,7 +65,7 @@ class Head(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Of the value; that of a split one is rounded up."""
+        """The value's size in bytes; rounded up to whole chunks if the value is split."""
         return int(_CHUNKS.unpack(self.body)[1] * CHUNK_BYTES) if self.is_split else len(self.body)
 
 

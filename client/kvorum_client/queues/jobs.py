@@ -407,7 +407,7 @@ def lease_s(record: Record, ttl: float) -> float:
 
 
 async def _permanent(tr: Transaction, keys: list[bytes]) -> set[bytes]:
-    """Those of the keys that are stored now without a lease or a time to live."""
+    """Return the keys, among the given ones, that are stored now without a lease or a time to live."""
     return {key for key, left in zip(keys, await tr.ttl_many(keys), strict=True) if left == math.inf}
 
 

@@ -205,7 +205,7 @@ class AsyncSubscription:
             await on_loop(_hang_up(reader))
 
     async def _begin(self, lock: AsyncLock, handler: _Handler, steps: deque[Step]) -> None:
-        """Also the first time: what the handler keeps may have come by an import, without the position."""
+        """Give the handler a clear before each load, even the first: an import may bring its data but no position."""
         page = steps[0] = steps[0]._replace(starts_over=False)
         position = page.split(0)[0].position if page.events else page.position
         await self._handle(lock, handler, [(Change(self._start, None, cleared=True), None, 0)], position)

@@ -63,7 +63,7 @@ class Columns[R]:
         return column in self._row.fields or column in self._shape.outline.models[type(self._record)].defaults
 
     def _unchanged(self, names: list[str], stored: bytes, old: Row) -> list[str]:
-        """Those of the columns that the class reads as the record has them. The others must lose nothing."""
+        """Return the columns whose new value is what the class reads from the stored one. Others must lose nothing."""
         try:
             read = self._checks.record(stored)
         except ValueError as error:

@@ -65,7 +65,7 @@ class Gap(NamedTuple):
     """The stored member that the field's alias names. Without one, the field has another value than its default."""
 
     def is_made_up(self, stored: Members, written: Members) -> bool:
-        """It is not if the class leaves the member out itself, or if it has read the values under an old name."""
+        """Whether the class writes a value that the record lacks, rather than none or one read under an old name."""
         if len(written[self.path]) <= len(stored[self.path]):
             return False
         old_names = (path for path in stored if path[:-1] == self.path[:-1] and not written[path])

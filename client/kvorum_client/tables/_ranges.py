@@ -53,7 +53,7 @@ class Range[R]:
         self._spans = _spans(place.prefix + self.spec.name if self.spec else place.records, lookups, values, bounds)
 
     async def span(self, tr: Reads) -> Span:
-        """Of the spellings of the values, the first that a record has. The last one needs no request."""
+        """Return the span of the first spelling of the values that a record has, or else the last one, unchecked."""
         if self.spec is None:  # `fetch` needs it anyway, and a range brings TTLs only if it is not the first read
             await tr.get(self.place.definition)
         for span in self._spans[:-1]:

@@ -93,7 +93,7 @@ def _wanted(moves: list[_Move]) -> list[tuple[Spec, bytes, bytes]]:
 async def forget_orphans(
     tr: Transaction, place: Place, wanted: list[tuple[Spec, bytes, bytes]], holders: Holders
 ) -> None:
-    """Of some entries and the keys that want them, free those that point to another record which does not own them."""
+    """Mark wanted index entries as free in ``holders`` if they point to another record which does not own them."""
     held = [
         (spec, entry, pointed(holder))
         for spec, entry, key in wanted

@@ -55,7 +55,7 @@ def begin() -> None:
 
 
 def _is_outermost(subject: object) -> bool:
-    """Also notes the app of a call."""
+    """Whether the eager mode is on, and no other call that can enqueue encloses this one. Also notes the call's app."""
     if isinstance(app := subject.app if isinstance(subject, Task) else subject, Tasks):
         if isolation.is_on and not is_on:
             _early.add(app)

@@ -245,7 +245,7 @@ class _Worker:
         undo.callback(asyncio.create_task(self._end_if_hung(loop)).cancel)
 
     async def _end_if_hung(self, loop: asyncio.AbstractEventLoop) -> None:
-        """It counts its own turns, as the whole process may stand still."""
+        """End the process if ``loop`` hangs. Time is counted in turns here, as the whole process may stand still."""
         while self._silent_s < _HUNG_S:
             self._silent_s += _HUNG_S / 30
             loop.call_soon_threadsafe(setattr, self, "_silent_s", 0)
@@ -257,7 +257,7 @@ class _Worker:
         os._exit(1)
 
     async def _answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """It lives also without the cluster: a restart would not bring that back."""
+        """Answer an HTTP probe. The worker is live also without the cluster: a restart would not bring that back."""
         with contextlib.closing(writer), contextlib.suppress(OSError, EOFError, asyncio.LimitOverrunError):
             async with asyncio.timeout(PROBE_S):
                 path = re.match(rb"\S* ?([^ ?]*)", await reader.readuntil(b"\r\n\r\n"))

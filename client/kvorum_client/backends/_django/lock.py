@@ -28,7 +28,7 @@ def _given(*choices: float | None) -> float:
 
 @dataclass
 class CacheLock:
-    """It has the methods of redis-py's lock, and like that one it ends after ``timeout`` seconds."""
+    """The result of ``cache.lock``. It has the methods of redis-py's lock, and also ends after ``timeout`` seconds."""
 
     db: Database
     name: str | bytes

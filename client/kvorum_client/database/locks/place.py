@@ -99,7 +99,7 @@ class Place:
             announcement.add_done_callback(_announcements.discard)
 
     def _watched(self) -> list[WatchRange]:
-        """Its own place, and keys of which one changes at the latest when its turn comes."""
+        """The ranges to watch: this waiter's place, and keys of which one changes at the latest when its turn comes."""
         end = self._own + b"\x00"
         if self._rank <= self._front:
             return [WatchRange(self._queue.range()[0], end, LOCKS)]

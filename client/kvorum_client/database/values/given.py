@@ -36,7 +36,7 @@ class HasId(Protocol):
 
     @property
     def id(self) -> int:
-        """Its name in the cluster."""
+        """The number that identifies the lease in the cluster."""
         ...
 
 

@@ -54,7 +54,7 @@ class Step(NamedTuple):
 
 
 class CommitReader:
-    """See the module text. A read that fails or is cancelled loses nothing. ``name`` is for the log."""
+    """Reads a range's pages, then its commits. A failed or cancelled read loses nothing. ``name`` is for the log."""
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes, after: Position | None, name: str) -> None:
         self._client = client

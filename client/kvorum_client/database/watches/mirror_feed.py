@@ -60,7 +60,7 @@ class Source(Protocol):
 
 
 class Feed:
-    """See the module text."""
+    """Loads a mirror's snapshot, and keeps it current with a watch and with refreshes."""
 
     def __init__(self, db: Source, client: KvorumClient, span: WatchRange, max_bytes: int) -> None:
         self._db, self._client, self._span, self._max_bytes = db, client, span, max_bytes

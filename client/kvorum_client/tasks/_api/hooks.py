@@ -30,11 +30,11 @@ log: Final = logging.getLogger("kvorum")
 
 
 class StartHookError(RuntimeError):
-    """Its cause is the exception of a hook of `Tasks.on_process_start`."""
+    """A hook of `Tasks.on_process_start` has failed. The hook's exception is the cause."""
 
 
 class Hooks:
-    """Those of one app."""
+    """One app's hooks for start, stop and failure, and the sources of the context that its jobs carry."""
 
     def __init__(self, tasks: Mapping[str, object]) -> None:
         self._tasks = tasks

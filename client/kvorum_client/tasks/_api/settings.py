@@ -127,7 +127,7 @@ def number_or_text(given: str) -> float | str:
 
 
 def queues_of(app: Tasks) -> list[str]:
-    """Those that its tasks and schedules name."""
+    """Return the queues that an app's tasks and schedules name."""
     return [task.options.queue for task in app.tasks.values()] + [each.queue for each in app.schedules.values()]
 
 

@@ -78,7 +78,7 @@ class SoftTimeout(Stopwatch):
             signal.pthread_kill(self._thread, SIGNAL)
 
     def _interrupt(self, _number: int, _frame: FrameType | None) -> None:
-        """It spares a read of the task's transaction: one that never ended would stop the hard timeout's clock."""
+        """Raise the soft timeout, but not in a transaction's read: one that never ended would stop the hard timeout."""
         if self._is_armed and self._is_due and not self._is_reading:
             self._is_armed, self._job.soft_timed_out = False, True
             raise self._error()

@@ -15,7 +15,7 @@ _CALLER: Final = str(Path(__file__).with_name("running.py"))
 
 
 def of_exception(problem: BaseException) -> Stack:
-    """Of an async task, by what it has raised when it was cancelled."""
+    """Return the stack of a task or a hook from what it raised, as an async task does when it is cancelled."""
     walk = traceback.walk_tb(problem.__traceback__)
     return _of_task([(frame.f_code.co_filename, line, frame.f_code.co_name) for frame, line in walk])
 

@@ -97,7 +97,7 @@ def _stand_in(outcome: Outcome) -> BaseException:
 
 
 def variables_of(module: object) -> dict[str, object]:
-    """Those of an entry of `sys.modules`. Any other way to ask would load a lazy module."""
+    """Return the globals of an entry of `sys.modules`. Any other way to ask would load a lazy module."""
     return object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}
 
 

@@ -170,7 +170,7 @@ class Heads:
         return None if self._slots is None else len(self._slots.get(task, ()))
 
     async def read_slots(self, tr: Transaction) -> None:
-        """Those of all tasks, with one request."""
+        """Read the taken slots of all tasks, with one request."""
         slots: dict[str, set[bytes]] = {}
         for key, _ in await tr.snapshot.get_range(*self.spans[0]):
             slots.setdefault(self._store.parse(key).task, set()).add(key)

@@ -34,7 +34,7 @@ class Channel(NamedTuple):
 
 
 def shared() -> list[Channel]:
-    """Those that can be read, apart from the standard streams and from kvorum's own."""
+    """Return the open channels that can be read, apart from the standard streams and from kvorum's own."""
     gc.unfreeze()
     if not _shared():
         return []
@@ -87,7 +87,7 @@ def _name_if_readable(number: int, mode: int, files: dict[int, str]) -> str:
 
 
 def _own_inodes(found: dict[int, os.stat_result]) -> set[int]:
-    """Those of the standard streams, of pipes that only tell of a process's end, and of what kvorum makes anew."""
+    """The inodes of the standard streams, of pipes that only tell of a process's end, and of what kvorum makes anew."""
     sockets = [*getattr(sys.modules.get("kvorum.embedded.owner_socket"), "not_for_children", ())]
     for each in instances(RealLoop, Connection):
         if isinstance(each, RealLoop):

@@ -34,7 +34,7 @@ class Answer(asyncio.Future[Outcome | None]):
         """For a caller that may be cancelled. `asyncio.shield` would cost each job a turn of the loop."""
 
     def set_result(self, result: Outcome | None) -> None:
-        """Also of `shielded`."""
+        """Set the result of this future, and of `shielded` unless that is done."""
         super().set_result(result)
         if not self.shielded.done():
             self.shielded.set_result(result)
@@ -230,7 +230,7 @@ class Link:
         return "job {id} of {task}".format_map(self.claims[number].record)
 
     def why_killed(self) -> str:
-        """Its note names the job in which its loop stood."""
+        """Say which job the child was killed to stop, and which other job held its loop, by the child's note."""
         aim = f" to stop {self.name_of(self.stopped)}" if self.stopped in self.claims else ""
         holds = self.last in self.claims and self.last != self.stopped
         return f"was killed{aim}" + (f" while {self.name_of(self.last)} held its loop" if holds else "")

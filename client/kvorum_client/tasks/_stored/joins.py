@@ -144,7 +144,7 @@ async def awaited_by(store: Store, tr: Transaction, job_id: str) -> list[str]:
 
 
 async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[str, Record | None]:
-    """Those of a new job; raises JobNotFoundError."""
+    """Read the jobs that a new job waits for, by their ids; raises JobNotFoundError if one is missing."""
     found = await read(store, tr, record["after"])
     if missing := [each for each, job in found.items() if job is None]:
         msg = f"there is no job {missing[0]!r} to wait for: its keep is over, it was purged, or it has not committed"
@@ -370,7 +370,7 @@ async def admits(store: Store, tr: Transaction, record: Record) -> bool:
 
 
 async def results(store: Store, tr: Transaction, record: Record) -> tuple[bytes, ...]:
-    """Those of a released job's predecessors, in its order; empty bytes for one that was too large."""
+    """Read the results of a released job's predecessors, in its order; empty bytes for one that was too large."""
     if "after" not in record or "broken" in record:
         return ()
     pairs = await tr.snapshot.get_range(*schema.COPY.range(store.space, record["id"]))

@@ -193,7 +193,7 @@ class Interruption(NamedTuple):
 
 
 def attempts_begun(record: Record) -> int:
-    """Also those before a retry by hand. The attempt of a ``broken`` follower calls no task, and is left out."""
+    """Count a job's attempts, also before a retry by hand, but not that of a ``broken`` follower: it calls no task."""
     return record.get("attempts_before", 0) + (0 if "broken" in record else record["attempts"])
 
 

@@ -168,5 +168,5 @@ class Keys:
         return ENTRY.range(self.space, queue, state, *more)
 
     def pause_key(self, queue: str) -> bytes:
-        """It stands first in line, so that a worker learns of it without another read."""
+        """The key that pauses a queue. It stands first in line, so that a worker learns of it without another read."""
         return PAUSE.key(self.space, queue)

@@ -627,7 +627,11 @@ class Store(schema.Keys):
         return TaskQueueStats(*found)
 
     async def _oldest_due(self, tr: Transaction, queue: str) -> float | None:
-        """It reads at most 16 keys for each lane and priority. Pages grow only while those have few jobs."""
+        """
+        When the queue's longest-waiting job became due; None if no job is due.
+
+        It reads at most 16 keys for each lane and priority. Pages grow only while those have few jobs.
+        """
         (begin, end), dues, limit = self.listed(queue, "waiting"), list[float](), 1
         while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=limit)):
             ranked = [self.parse(key) for key in keys]

@@ -65,7 +65,7 @@ def _entries(store: Store, name: str, state: State | None) -> set[bytes]:
 
 
 def _clock_key(store: Store, queue: str) -> bytes:
-    """It holds the latest time at which a stored schedule was planned, by the planner's clock."""
+    """The key of the latest time at which a stored schedule of the queue was planned, by the planner's clock."""
     return schema.COUNT.key(store.space, queue, "clock")
 
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class Change[T]:
-    """Its answer, or its error, comes from a trial in a transaction that is cancelled."""
+    """A change that waits for the SQL commit. Its answer or error comes at once, from a trial that is rolled back."""
 
     def __init__(self, app: Tasks, step: Callable[..., Awaitable[T]]) -> None:
         given = getattr(step, "keywords", {})

@@ -23,7 +23,7 @@ def _of_test(block: Any) -> bool:
 
 
 def _connections() -> list[Any]:
-    """Those of this thread that may be closed. An eager job may run inside any block of its caller."""
+    """This thread's SQL connections that may be closed. An eager job may run inside any atomic block of its caller."""
     is_kept = bool if at_once.is_on else _of_test
     return [each for each in connections.all(initialized_only=True) if not any(map(is_kept, each.atomic_blocks))]
 

@@ -203,7 +203,7 @@ class Ledger:
     # --- entries that no write of this cluster has noted --------------------------------------------------------------
 
     async def lack_rows(self, names: Sequence[str]) -> list[str]:
-        """Those of some names that have no counted row."""
+        """Return the names, among the given ones, that have no counted row."""
         found = await self._book.get_many([("entry", name) for name in names])
         return [name for name, stored in zip(names, found, strict=True) if stored is None]
 

@@ -24,7 +24,7 @@ def _split(names: Iterable[Name]) -> tuple[list[Name], list[Name]]:
 
 
 class Tiers:
-    """It has the methods of `CacheEntries`. The class of a key decides on its tier."""
+    """Routes each key, by its class, to the memory cache or to the store. It has the methods of `CacheEntries`."""
 
     def __init__(self, memory: CacheEntries, durable: Callable[[], CacheEntries], sessions: re.Pattern[str]) -> None:
         self._memory = memory

@@ -37,7 +37,7 @@ class Command(BaseCommand):
     help = "Run the site's tasks and schedules until SIGTERM."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Those of `kvorum worker`, and which entry of ``TASKS``."""
+        """Add the options of `kvorum worker`, further modules to import, and the choice of an entry of ``TASKS``."""
         parser.add_argument("modules", nargs="*", help="Import these too, beside each app's module tasks.")
         parser.add_argument("--backend", default="default", help="The entry of settings.TASKS. Default: default.")
         worker.add_arguments(parser)
