@@ -31,7 +31,7 @@ _HTTPS_ONLY: Final = (
 
 
 class Encryption:
-    """See the module text."""
+    """The TLS of one node: the certificates that all ports share, and the handshakes of each port."""
 
     def __init__(
         self, credentials: Credentials, settings: Settings, server: ThriftServer, links: TcpPeerLinks | None

@@ -71,7 +71,7 @@ class Signals:
 
 @cache
 def take_signals() -> Signals:
-    """Those of this process. The first call sets the handlers."""
+    """Return the one `Signals` of this process. The first call sets the handlers."""
     return Signals()
 
 

@@ -24,7 +24,7 @@ TIMEOUT_S: Final = 4.0
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Of ``GET /log`` (docs/internals/formats/archive.md)."""
+    """A node's answer to ``GET /log`` (docs/internals/formats/archive.md)."""
 
     entries: list[Entry]
     cluster_id: str
@@ -53,7 +53,7 @@ class Nodes:
         """The cluster that is followed. Another one takes its place only when none of its nodes answers."""
 
     def client(self, timeout_s: float) -> AdminClient:
-        """Of all nodes, beginning with the one that answered last."""
+        """Return an admin client for all nodes, beginning with the one that answered last."""
         return self._client(timeout_s, self._https)
 
     def entries(self, after: int | None) -> Answer:

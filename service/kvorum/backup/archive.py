@@ -48,11 +48,11 @@ class Listing:
 
     @property
     def histories(self) -> list[History]:
-        """Those of all clusters with a backup; the one that saved last comes last."""
+        """Return the histories of all clusters with a backup; the one that saved last comes last."""
         return [*map(self.history, reversed(dict.fromkeys(each.cluster_id for each in reversed(self.backups))))]
 
     def catalogue(self, whole: str | None = None) -> Catalogue:
-        """Of the outlines of all clusters, and the whole timeline of one."""
+        """Return a catalogue with the whole timeline of the cluster ``whole``, and the outlines of all others."""
         archived = [name for name in self.folder.below(ROOT).folders() if re.fullmatch(r"[0-9a-f]{32}", name)]
         clusters = map(self.history, dict.fromkeys([*(each.cluster_id for each in self.backups), *archived]))
         timelines = [each.timeline if each.cluster_id == whole else each.outline for each in clusters]
@@ -94,12 +94,12 @@ class History:
 
     @cached_property
     def timeline(self) -> Timeline:
-        """Of all shelves."""
+        """The timeline of all shelves."""
         return self._timeline(self.shelves)
 
     @cached_property
     def outline(self) -> Timeline:
-        """Of the first shelf and those around the newest backup or later: a few requests, however long the archive."""
+        """The timeline of the first shelf and from near the newest backup on: a few requests for any archive."""
         newest = bisect_right(self.shelves, self.backups[-1].index) if self.backups else len(self.shelves)
         return self._timeline([*self.shelves[:1], *self.shelves[max(1, newest - _OUTLINE_SHELVES) :]])
 
@@ -133,7 +133,7 @@ class History:
         return found
 
     def pieces(self, reaching: int = 0) -> Iterator[Piece]:
-        """Those that end at this index or later, by their first index. They may overlap."""
+        """Yield the pieces that end at ``reaching`` or later, ordered by their first index. They may overlap."""
         waiting: list[Piece] = []
         known = self._stretches
         shelves = [n for n in self.shelves if n not in known or any(each.last >= reaching for each in known[n])]

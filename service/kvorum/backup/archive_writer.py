@@ -31,7 +31,7 @@ class Sealed(NamedTuple):
     data: bytes
 
     def store(self, prefix: Folder) -> None:
-        """It may be repeated. The nodes cut their logs on the strength of it, so the name is looked up afterwards."""
+        """Write the piece, which is safe to repeat. Then look it up, because the nodes cut their logs relying on it."""
         shelf, name = prefix.below(ROOT).below(self.cluster_id).below(str(self.piece.shelf)), self.piece.name
         shelf.put(name, self.data)
         with suppress(PlaceError):  # the keys may have no right to look

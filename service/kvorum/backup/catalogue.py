@@ -139,7 +139,7 @@ class Timeline:
         return [each for each in self.backups if each.index <= version][-1]
 
     def version_before(self, time_ms: int, window: Window) -> int:
-        """Of a time in this window that no piece covers: a piece without entries was lost, so nothing happened then."""
+        """Return the version at a time in this window that no piece covers: the lost piece had no entries."""
         earlier = (each.last for each in self.stretches if each.until_ms <= time_ms and each.last <= window.last)
         return max([window.first, *earlier])
 

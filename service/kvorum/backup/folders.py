@@ -48,7 +48,7 @@ class Folder(Protocol):
         """The name appears only once all pieces are durable. What they raise is passed on."""
 
     def delete(self, *names: str) -> None:
-        """They may be gone already."""
+        """Delete the files with these names; a missing one is no error."""
 
     def below(self, name: str) -> Folder:
         """A folder in it, which need not exist. No request is made."""

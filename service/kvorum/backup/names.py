@@ -98,7 +98,7 @@ class Policy(NamedTuple):
 
     @property
     def name(self) -> str:
-        """Of its note."""
+        """The name of the note that declares this policy."""
         return f".kvorum-{self.by}-keeps-{self.backups}-for-{self.age_s}s-at-{self.declared_s}"
 
     def among(self, declared: Sequence[Policy]) -> list[Policy]:

@@ -69,7 +69,7 @@ class Segment:
 
 class Arena:
     """
-    See the module text.
+    The allocator of cache records, which appends them to segments and evacuates sparse ones.
 
     Beyond the slack it takes at most three segments: a spare one, the unused end of the newest one, and the part of
     another one that is already evacuated.

@@ -37,7 +37,7 @@ _UNCHANGED: Final = Reply()
 
 
 class Cache:
-    """Its entries, its budget, and what it has counted in this leadership."""
+    """One cache: its entries, its budget, and what it has counted in this leadership."""
 
     def __init__(self, pool: Pool, max_bytes: int) -> None:
         self.table = Table(pool)

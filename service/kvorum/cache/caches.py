@@ -46,7 +46,7 @@ _due_of: Final = attrgetter("table.due")
 
 
 class Caches:
-    """See the module text."""
+    """All caches of a node, which share its memory and evict entries to stay within their limits."""
 
     def __init__(self, max_bytes: int, *, is_embedded: bool = False) -> None:
         """An embedded node belongs to its program: what a test has read as expired stays deleted there."""

@@ -50,7 +50,7 @@ class _Sent(NamedTuple):
 
 
 class Forwarder:
-    """See the module text."""
+    """A follower's side of the cache: sends requests to the leader, a few at a time, and repeats none."""
 
     def __init__(self, consensus: Consensus, call_soon: Callable[[Callable[[], None]], object]) -> None:
         self._call_soon = call_soon

@@ -31,7 +31,7 @@ def _reversed(bits: int) -> int:
 
 
 class Index:
-    """See the module text. The word `HASH` of a record is ``hash(key) & HASH_MASK``."""
+    """A hash table from one cache's keys to its records. The word `HASH` of a record is ``hash(key) & HASH_MASK``."""
 
     def __init__(self, arena: Arena) -> None:
         self._segments = arena.segments

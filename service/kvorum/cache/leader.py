@@ -55,7 +55,7 @@ _UNCONFIRMED: Final = Refusal(ErrorCode.TIMEOUT, "no quorum has confirmed this w
 
 
 class Leader:
-    """See the module text. Every node has one, which is empty while the node does not lead."""
+    """The server of cache requests on the leader. Every node has one, which is empty while the node does not lead."""
 
     def __init__(
         self, consensus: Consensus, dependencies: Dependencies, caches: Caches, witnesses: Witnesses | None

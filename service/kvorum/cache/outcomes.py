@@ -26,7 +26,7 @@ _GIVEN_UP: Final = Refusal(ErrorCode.INVALID_ARGUMENT, "the client has given thi
 
 
 class Outcomes:
-    """Those of one leadership."""
+    """The outcome of each client's latest cache write, remembered within one leadership."""
 
     def __init__(self, new_epoch: Callable[[], int], may_end: Callable[[], bool] = lambda: True) -> None:
         """``new_epoch`` gives a number above 0 that no node has given before. An epoch lasts until ``may_end``."""

@@ -84,5 +84,5 @@ class Pending(Protocol):
         ...
 
     def refused(self, refusal: Refusal) -> None:
-        """It was not. Only after TIMEOUT may a write have taken effect."""
+        """Report that the request was not served. Only after TIMEOUT may a write have taken effect."""
         ...

@@ -20,7 +20,7 @@ NAMES_MAX: Final = 512
 
 
 class Series:
-    """Those of one leadership. All caches without series of their own are summed up."""
+    """The caches that have metric series of their own in one leadership. All other caches are summed up."""
 
     def __init__(self) -> None:
         self.names: set[bytes] = set()

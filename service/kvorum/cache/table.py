@@ -59,7 +59,7 @@ class Pool:
 
 
 class Table:
-    """See the module text. Times are milliseconds since 1970. A table must be emptied before it is dropped."""
+    """One cache's entries, ordered by last use. Times are ms since 1970. Empty a table before you drop it."""
 
     def __init__(self, pool: Pool) -> None:
         self.entries = 0

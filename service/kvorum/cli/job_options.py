@@ -30,7 +30,7 @@ class JsonOption(NamedTuple):
         return f"{self.flag} '{self.example}'"
 
     def option(self, subject: str) -> Any:
-        """Its declaration for typer."""
+        """Return the declaration of this option for typer."""
         text = f"{subject}, as a JSON {self.kind}: '{self.example}'. Give {STDIN} to read standard input."
         return typer.Option(self.flag, metavar="JSON", help=text, show_default=False)
 

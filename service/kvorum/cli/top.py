@@ -218,7 +218,7 @@ def _figures(row: dict[str, Any]) -> list[str]:
 
 
 def _widths(cells: list[list[str]]) -> list[int]:
-    """Of all columns but the last one."""
+    """Return the widths of all columns but the last one."""
     from rich.cells import cell_len
 
     return [min(max(map(cell_len, column)), _KEY_CELLS_MAX) for column in zip(*cells, strict=True)][:-1]

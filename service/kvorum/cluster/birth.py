@@ -42,7 +42,7 @@ class Backup(Protocol):
 
     @property
     def cluster_id(self) -> bytes | None:
-        """Of the cluster that `install` would form; None until a whole backup was read."""
+        """The id of the cluster that `install` would form; None until a whole backup was read."""
 
     def prepare(self) -> str | None:
         """Begin or go on reading. Returns what to wait for; None once it is read, or if an empty cluster will do."""

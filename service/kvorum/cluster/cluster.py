@@ -43,7 +43,7 @@ ANSWER_S: Final = 5.0
 
 
 class Cluster:
-    """See the module text. `start` once; then `change` at any time."""
+    """A node's part in the cluster's membership, which notices its own removal. `start` once; `change` at any time."""
 
     def __init__(
         self,

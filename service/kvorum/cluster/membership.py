@@ -49,7 +49,7 @@ TICK_S: Final = 0.02
 
 
 class Membership:
-    """See the module text."""
+    """The coordinator of membership changes: makes them one at a time on the leader, and forwards them elsewhere."""
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ def are_a_quorum(
 
 
 class Witnesses:
-    """See the module text."""
+    """A node's side of the quorum rounds that clients make themselves, which spare the leader its own round."""
 
     def __init__(self, consensus: Consensus, trusted: Mapping[NodeId, int | None]) -> None:
         """``trusted`` are the processes of peers that have shown that their volume is no older copy."""

@@ -79,7 +79,7 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
 
 
 def _seconds_ago(text: str) -> float | None:
-    """Of ``now`` or ``10m ago``; None for any other text."""
+    """Return how many seconds ago ``now`` or ``10m ago`` is; None for any other text."""
     if text.lower() == "now":
         return 0
     span = re.sub(r"(?i)^an? ", "1 ", text[:-3].rstrip())

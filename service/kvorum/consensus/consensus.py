@@ -72,7 +72,7 @@ FORGET_S: Final = 1.0
 
 
 class Consensus:
-    """See the module text. `start` once, `stop` once."""
+    """The parts of one node's consensus, wired together. `start` once, `stop` once."""
 
     def __init__(self, settings: ConsensusSettings, dependencies: Dependencies) -> None:
         self.settings = settings
@@ -259,7 +259,7 @@ class Consensus:
         self._stopped = True
 
     def leave(self, members: Configuration) -> None:
-        """These are the members, and this data directory is none: take no part ever again, and tell who waits."""
+        """Stop taking part for good, and tell all who wait: this data directory is not among ``members``."""
         self.standing.leave(members)
         self._note_removed()
         self.reads.shut_down(self.standing.gone())

@@ -23,7 +23,7 @@ FAILED: Final = "failed"
 
 
 class Handover:
-    """See the module text."""
+    """The transfer of leadership to another voter, before this node stops or when an operator asks."""
 
     def __init__(self, consensus: Consensus, logger: structlog.typing.FilteringBoundLogger) -> None:
         self._consensus = consensus

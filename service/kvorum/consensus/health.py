@@ -72,7 +72,7 @@ class Parts(Protocol):
 
 
 class Health:
-    """See the module text. Only a node with peers has it look."""
+    """The health monitor: gathers facts for the judge, and acts on its verdict. Only a node with peers runs it."""
 
     def __init__(self, consensus: Parts, dependencies: Dependencies) -> None:
         self._consensus = consensus

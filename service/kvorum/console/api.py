@@ -103,7 +103,7 @@ EDITED: Final = {
 
 
 class Api:
-    """See the module text."""
+    """The console's API: passes each request of the page to its handler, and turns errors into messages."""
 
     def __init__(self, source: Source) -> None:
         self._source = source

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 async def listing(source: Source, view: ClusterView) -> dict[str, Any]:
-    """Those in the console's subspace, by name."""
+    """List the caches in the console's subspace, sorted by name."""
     cluster = await view.current()
     if cluster["figures_hidden"] and source.has_login:
         raise RefusedError("login", "This cluster is closed. Log in with the token of a user.")

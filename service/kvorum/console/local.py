@@ -79,7 +79,7 @@ class LocalSource:
             raise RefusedError("login", "Log in with the token that kvorum console has printed.")
 
     def endpoints(self) -> tuple[str, ...]:
-        """Those of the URL."""
+        """The endpoints that the console's URL names."""
         return self._client.endpoints
 
     async def own_state(self) -> Page:

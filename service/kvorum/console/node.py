@@ -148,11 +148,11 @@ class NodeSource:
         self._sessions.end(visitor)
 
     async def readable(self, session: Session, family: str | None) -> list[Span]:
-        """Those of the user's grants. Without any, all keys: then the node says why it refuses them."""
+        """Return the ranges that the user may read. Without any, all keys: then the node says why it refuses them."""
         return await self._granted(session, Right.READ, family) or [(b"", END)]
 
     async def writable(self, session: Session, family: str | None) -> list[Span]:
-        """Those of the user's grants."""
+        """Return the ranges that the user's grants allow to write."""
         return await self._granted(session, Right.WRITE, family)
 
     async def _granted(self, session: Session, right: str, family: str | None) -> list[Span]:

@@ -20,7 +20,7 @@ def invalid(text: str) -> NoReturn:
 
 
 class Question:
-    """See the module text. Keys travel as hex, so that no byte is lost."""
+    """One request for data, with its arguments and the asker's client. Keys travel as hex, so that no byte is lost."""
 
     def __init__(self, source: Source, visitor: Visitor, session: Session, arguments: dict[str, Any]) -> None:
         self.source, self.visitor, self.session, self._arguments = source, visitor, session, arguments

@@ -46,7 +46,7 @@ async def of_rows(question: Question, ids: Sequence[str], present: Mapping[str, 
 
 
 async def _tables_among(question: Question, prefixes: set[bytes]) -> set[bytes]:
-    """Those that begin a table which the user may see."""
+    """Return the prefixes among these that begin a table which the user may see."""
     if not prefixes or question.family not in {None, DEFAULT_FAMILY}:
         return set()
     spans = await question.spans(question.home.span, None)

@@ -35,7 +35,7 @@ _TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at", "expires_
 
 
 def _in_transaction(step: Step) -> Callable[[Question], Awaitable[dict[str, Any]]]:
-    """Its answer also says where the tasks are, and what time it is: a browser's clock may be wrong."""
+    """Wrap a step in a transaction. The answer adds the tasks' path and the time: a browser's clock may be wrong."""
 
     @wraps(step)
     async def answer(question: Question) -> dict[str, Any]:

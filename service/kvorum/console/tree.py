@@ -44,12 +44,12 @@ class Folder(NamedTuple):
 
     @property
     def id(self) -> str:
-        """Its name for the page."""
+        """The name by which the page refers to this folder."""
         return (self.prefix and ("r" if self.is_raw else "t") + self.prefix.hex()) or ""
 
     @property
     def span(self) -> Span:
-        """Its keys; the prefix itself is none of them."""
+        """The range of this folder's keys, without the prefix itself."""
         if not self.prefix:
             return b"", END
         return self.prefix + b"\0", (end_of_prefix(self.prefix) or END) if self.is_raw else self.prefix + BEHIND_ALL

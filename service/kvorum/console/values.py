@@ -40,7 +40,7 @@ def tag_of(value: bytes | None) -> str:
 
 
 def _text(value: bytes, limit: int) -> str | None:
-    """Its beginning, if that is text."""
+    """Return the first ``limit`` bytes of a value as text; None if they are not text."""
     try:
         text = value[:limit].decode()
     except UnicodeDecodeError as problem:
@@ -98,7 +98,7 @@ def _cached(value: bytes, limit: int) -> str | None:
 
 
 def preview(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
-    """Its size, and one line of it."""
+    """Return the size of a value, a one-line preview of it, and whether it is binary."""
     value = starred(value)
     if (decoded := _cached(value, PREVIEW_BYTES) or cbor_as_json(value, cbor)) is not None:
         return {"size": len(value), "preview": decoded[:PREVIEW_BYTES], "binary": False}

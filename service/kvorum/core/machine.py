@@ -122,7 +122,7 @@ class PeerWaits:
 
 @dataclass(frozen=True, slots=True)
 class SuspectsChanged:
-    """These peers may have lost what they promised. They get no vote, and theirs count only if all voters agree."""
+    """An event: these peers may have lost promises. They get no vote, and theirs count only if all voters agree."""
 
     peers: frozenset[NodeId]
 
@@ -231,7 +231,7 @@ class Apply:
 
 @dataclass(slots=True)
 class ServeReads:
-    """These reads are confirmed: each may be answered from any state that has applied ``index``."""
+    """The effect that releases confirmed reads: each may be answered from any state that has applied ``index``."""
 
     requests: tuple[int, ...]
     index: Index

@@ -321,7 +321,7 @@ class Greeting:
 
     @property
     def holds_nothing(self) -> bool:
-        """It belongs to no cluster, or has never voted or followed anybody in its own (cluster/DESIGN.md#bootstrap)."""
+        """Whether the node has no cluster, or never voted or followed in its own (cluster/DESIGN.md#bootstrap)."""
         return self.position[0] <= BIRTH_TERM and self.position[1] in (0, first_index_of(self.cluster_id))
 
 
@@ -454,7 +454,7 @@ class PendingRenewal(Protocol):
         ...
 
     def refused(self, refusal: Refusal) -> None:
-        """It has ended, or nobody can say so in time."""
+        """Report that the lease has ended, or that nobody can confirm its renewal in time."""
         ...
 
 
@@ -466,5 +466,5 @@ class PendingRead(Protocol):
         ...
 
     def refused(self, refusal: Refusal) -> None:
-        """It will not become legal in time."""
+        """Report that the read will not become legal in time."""
         ...

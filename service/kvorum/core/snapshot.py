@@ -65,7 +65,7 @@ class Manifest:
 
     @property
     def base(self) -> Base:
-        """Of a log that goes on after this state."""
+        """The base of a log that goes on after this state."""
         return Base(self.index, self.term, self.time_ms)
 
     @property

@@ -39,7 +39,7 @@ class Seat(Protocol):
 
     @property
     def node_id(self) -> NodeId:
-        """Also the ordinal of its pod."""
+        """The id of the seat's node, which is also the ordinal of its pod."""
 
     @property
     def voter(self) -> bool:

@@ -71,7 +71,7 @@ class _TokenRefused(Failure):
 
 
 class Client:
-    """See the module text. Calls of subclasses end within `CALL_S` and return a `Failure` instead of raising."""
+    """The base of Kubernetes API clients. Their calls end within `CALL_S` and return a `Failure` instead of raising."""
 
     def __init__(self, namespace: str, *, kubeconfig: Path | None = None) -> None:
         """Remember where to ask; nothing is read or connected yet. A ``kubeconfig`` replaces the service account."""

@@ -21,7 +21,7 @@ HEADERS_MAX: Final = 48
 
 
 class MeteredConnection(web.RequestHandler):
-    """See the module text."""
+    """An HTTP connection that is asked to end once it has sent many bytes, and is cut off if it goes on."""
 
     _received = 0
 

@@ -81,7 +81,7 @@ def render(sources: Iterable[Source]) -> bytes:
 
 
 def render_only(metrics: Iterable[Metric]) -> bytes:
-    """These metrics alone; any thread may call it."""
+    """Render only these metrics in the text format of Prometheus; any thread may call this."""
     from prometheus_client import generate_latest  # noqa: PLC0415
 
     registry = _nowhere()

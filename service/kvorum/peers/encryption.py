@@ -28,7 +28,7 @@ _REFUSAL: Final = b'this node takes encrypted links only: give every node a cert
 
 
 class PeerEncryption:
-    """See the module text."""
+    """The TLS of links between nodes: how to dial and accept a peer, and whether its certificate fits."""
 
     def __init__(self, tls: Handshakes, step: str, own_host: str) -> None:
         """

@@ -70,7 +70,7 @@ class _Reads:
 
 
 class Figures:
-    """Of all homes; see `read`."""
+    """The metric samples of the queues and schedules in all homes; `read` fills them in."""
 
     def __init__(self, search: QueueSearch, limit: int) -> None:
         self.samples: list[tuple[str, dict[str, str], float]] = []

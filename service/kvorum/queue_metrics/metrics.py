@@ -64,7 +64,7 @@ DECLARED: Final[dict[str, tuple[Literal["gauge", "counter"], tuple[str, ...], st
 
 
 class QueueMetrics:
-    """See the module text."""
+    """The metrics of queues and schedules on a node, which are not read before the first scrape."""
 
     def __init__(self, node: Node) -> None:
         self._node, self._settings = node, node.settings.http

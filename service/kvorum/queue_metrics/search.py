@@ -37,7 +37,7 @@ _AFTER_TUPLES: Final = b"\x34"
 
 
 class QueueSearch:
-    """See the module text. A *home* is the packed subspace of a program, with a last name that `_HOME` matches."""
+    """The search for queues. A *home* is the packed subspace of a program, with a last name that `_HOME` matches."""
 
     def __init__(self, executor: KvStoreExecutor, scheduler: Scheduler) -> None:
         self.executor = executor

@@ -107,7 +107,7 @@ class Elections:
             state.effects.append(Remind(turn_s * (sum(voter < state.node_id for voter in others) + 0.25)))
 
     def reminded(self) -> None:
-        """It is this node's turn. Each round is twice as long as the last, until the timeout takes over."""
+        """Stand for election on this node's turn. Rounds double in length until the timeout takes over."""
         state = self._state
         if state.leader is not None or not state.may_stand or self._round_s > state.settings.election_timeout_s:
             self._round_s = 0.0

@@ -37,7 +37,7 @@ _NEVER: Final = float("inf")
 
 
 class RaftState:
-    """See the module text. Times are seconds of `clock`, which a pause of the process does not advance."""
+    """The state that all parts of a Raft node share. Times are seconds of `clock`, which stands in a process pause."""
 
     def __init__(
         self,

@@ -26,7 +26,7 @@ GARBAGE_BYTES_MIN: Final = 64 * 1024 * 1024
 
 
 class Replay:
-    """See the module text."""
+    """The replay of archived entries onto a store that was filled from a backup."""
 
     def __init__(self, engine: StorageEngine, saved: Manifest) -> None:
         self._engine = engine

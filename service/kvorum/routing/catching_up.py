@@ -41,7 +41,7 @@ class _Waiting:
     refused: Callable[[Refusal], None]
 
     def serve(self) -> None:
-        """It has."""
+        """Tell the waiter that this node has caught up."""
         self.ready()
 
 

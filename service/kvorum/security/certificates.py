@@ -44,7 +44,7 @@ class Certificate(NamedTuple):
 
     @classmethod
     def of(cls, shown: dict[str, Any] | None) -> Certificate | None:
-        """Of what `ssl.SSLSocket.getpeercert` returns; None if there is none, or none that was verified."""
+        """Build a certificate from the result of `ssl.SSLSocket.getpeercert`; None without a verified one."""
         if not shown:
             return None
         subject = [pair for part in shown.get("subject", ()) for pair in part]
@@ -166,7 +166,7 @@ class _Reading:
 
 
 class Credentials:
-    """See the module text."""
+    """A node's certificate, key and CA, which are read again when their files change."""
 
     def __init__(self, files: Files, host: str | None = None, *, for_peers: bool = False) -> None:
         """

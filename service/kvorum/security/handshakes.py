@@ -81,7 +81,7 @@ class _Opening:
 
 
 class Handshakes:
-    """See the module text. One object per port."""
+    """The TLS handshakes of one port, which are limited in number and begin one per turn of the event loop."""
 
     def __init__(self, credentials: Credentials, openings_max: int = OPENINGS_MAX) -> None:
         """``openings_max`` limits the handshakes under way."""

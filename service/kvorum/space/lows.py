@@ -24,5 +24,5 @@ class Lows(NamedTuple):
 
     @property
     def lowest_bytes(self) -> float:
-        """Of both periods."""
+        """The lowest claim of both periods."""
         return min(self.present_bytes, self.previous_bytes)

@@ -28,7 +28,7 @@ EMBEDDED_SEGMENT_BYTES: Final = 8 * MEBIBYTE
 
 
 class Sizes(NamedTuple):
-    """They hold until the process ends."""
+    """The sizes of a node's write buffer and files, which hold until the process ends."""
 
     write_buffer_size_mb: float
     segment_bytes: int

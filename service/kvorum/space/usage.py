@@ -17,7 +17,7 @@ MIN_FREE_PARTS: Final = 20
 
 
 class Fullness(IntEnum):
-    """Of one node's volume. Nodes report it to each other."""
+    """How full one node's volume is. Nodes report it to each other."""
 
     ROOMY = 0
     NEARLY_FULL = 1

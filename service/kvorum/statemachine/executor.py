@@ -424,7 +424,7 @@ class KvStoreExecutor:
         return self._read_row(key)
 
     def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
-        """Of a key that exists: its lease and the whole time of that, or None and its own time in ms, if it has one."""
+        """Return an existing key's lease and its whole time, or None and the key's own time left, if any; in ms."""
         current_key = self._families.by_name[family].current + key
         row = self._read_row(current_key)
         assert row is not None, "the key exists"

@@ -69,7 +69,7 @@ class KubernetesPart(TypedDict, total=False):
 
 
 class Connections(TypedDict):
-    """Those of clients."""
+    """The number of open client connections, their limit, and what sets that limit."""
 
     open: int
     limit: int

@@ -88,7 +88,7 @@ class DiskGauge:
 
 
 def _bytes_of(entry: Path) -> int:
-    """Of a file or a directory. The target of a link, and a mount point, may hold other files than kvorum's."""
+    """Return the size of a file or directory. Behind a link or a mount point, only kvorum's own files count."""
     if not entry.is_dir():
         return entry.stat().st_size
     files = own_files(entry) if is_elsewhere(entry) else filter(Path.is_file, entry.rglob("*"))

@@ -358,7 +358,7 @@ class Cursor(Protocol):
         ...
 
     def value(self) -> bytes:
-        """Its value."""
+        """Return the value at the cursor."""
         ...
 
     def status(self) -> None:

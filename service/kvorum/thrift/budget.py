@@ -101,7 +101,7 @@ def backlog_bytes_max(limits: ThriftSettings) -> int:
 
 
 class Backlog:
-    """See the module text."""
+    """The budget for unstarted requests and unsent replies. When full, it closes those that held most for longest."""
 
     def __init__(
         self,

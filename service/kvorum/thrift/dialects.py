@@ -40,7 +40,7 @@ class _Work:
 
 
 class TranslatedConnection(Connection):
-    """See the module text."""
+    """A connection in framed or compact Thrift, whose messages are translated on the way in and out."""
 
     __slots__ = (
         "_blocked",
@@ -167,7 +167,7 @@ class TranslatedConnection(Connection):
             self._resume_input()
 
     def _unparsed_bytes(self) -> int:
-        """Also of those that wait for their translation."""
+        """Count the unparsed bytes, including those that wait for their translation."""
         return super()._unparsed_bytes() + self._feed.kept_bytes
 
     def _resume_input(self) -> None:
@@ -203,7 +203,7 @@ class TranslatedConnection(Connection):
             super()._write_parts([_frame_head(sum(map(len, parts))), *parts])
 
     def _unsent_bytes(self) -> int:
-        """Also of those that wait for their translation."""
+        """Count the unsent bytes, including the replies that wait for their translation."""
         return super()._unsent_bytes() + sum(map(len, self._replies))
 
     def _write_on(self) -> None:

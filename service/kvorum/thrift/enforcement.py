@@ -110,7 +110,7 @@ class _Question:
         self._asked = asked
 
     def serve(self) -> None:
-        """It had, when it was asked."""
+        """Report that this node had applied all that was committed when the question was asked."""
         self._enforcement.answered(self._asked)
 
     def refused(self, refusal: Refusal) -> None:  # noqa: ARG002 - whatever the reason

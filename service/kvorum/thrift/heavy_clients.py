@@ -27,7 +27,7 @@ class _Client:
 
 
 class HeavyClients:
-    """See the module text."""
+    """A count of whose writes had to wait for the log, by which an operator finds the cause of an overload."""
 
     def __init__(self, user_of: Callable[..., str], logger: structlog.typing.FilteringBoundLogger) -> None:
         self._user_of = user_of

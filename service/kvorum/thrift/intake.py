@@ -45,7 +45,7 @@ class Reader(Protocol):
 
 
 class Intake:
-    """See the module text."""
+    """The throttle on large messages, which takes them from only a few connections per turn of the event loop."""
 
     def __init__(self, clock: Callable[[], float], later: Callable[[float, Callable[[], None]], object]) -> None:
         """Begin with nobody. ``clock`` gives monotonic seconds; ``later`` calls back after so many of them."""

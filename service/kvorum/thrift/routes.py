@@ -127,6 +127,6 @@ class Routes:
 
 
 def routes_of(edge: Edge, settings: ThriftSettings) -> tuple[Routes, Routes]:
-    """Those of connections with TLS, and those of plain ones."""
+    """Return the routes of connections with TLS, and those of plain ones."""
     routes = Routes(edge)
     return routes, routes.closed() if settings.tls_required else routes

@@ -30,7 +30,7 @@ All nodes do that at the same wall time. A node that did it alone would take the
 
 
 class Window:
-    """See the module text."""
+    """The limit on the operations in the log at once, which adapts to the measured latency of writes."""
 
     def __init__(self) -> None:
         self.size: float = FIRST_SIZE

@@ -42,7 +42,7 @@ _FROM_STATUS: Final = ("checks", "advice", "waits_for", "algorithm", "engine")
 
 
 class Overview:
-    """See the module text."""
+    """A node's report on itself for the console: samples its traffic, and shows each caller what it may see."""
 
     def __init__(
         self,

@@ -46,7 +46,7 @@ _OUTVOTED: Final = "a scan has outvoted the data of this node, so it serves no d
 
 
 class Standing:
-    """See the module text."""
+    """This node's place in its cluster right now: whether it takes part, whom it follows, and who the members are."""
 
     def __init__(self, settings: ConsensusSettings, dependencies: Dependencies) -> None:
         """Begin outside of any cluster."""
@@ -146,7 +146,7 @@ class Standing:
             self.verdict = Verdict(Sickness.DAMAGED, ails=True) if self.is_damaged else HEALTHY
 
     def leave(self, members: Configuration) -> None:
-        """These are the members, and this data directory is none: take no part ever again."""
+        """Stop taking part for good, because this data directory is not among ``members``."""
         self.removed, self.successor = True, members.member(self.node_id)
         self.takes_requests = self.takes_writes = False
         self.fall_silent(Silence.REMOVED)
@@ -294,7 +294,7 @@ class Standing:
         return f"the data directory of node {self.node_id} was replaced by another one"
 
     def advise(self, members: Configuration) -> None:
-        """These are the members: log what an operator has to do so that this node can be one, if anything."""
+        """Log what an operator has to do, if anything, so that this node can be one of ``members``."""
         own, seat, advice = self.expected.member(self.node_id), members.member(self.node_id), ""
         if own is not None and seat is not None and not same_endpoint(own.peer_endpoint, seat.peer_endpoint):
             advice = (

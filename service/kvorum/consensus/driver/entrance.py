@@ -64,7 +64,7 @@ class Entrance:
 
     @property
     def recovered_configurations(self) -> tuple[tuple[Index, Configuration], ...]:
-        """Those that the log held when this process began, ascending."""
+        """The configurations that the log held when this process began, by ascending index."""
         return self._recovered.configurations
 
     def resume(self) -> None:

@@ -59,7 +59,7 @@ HUNG_SYNC_TIMEOUTS: Final = 2
 
 
 class ConsensusManager:
-    """See the module text."""
+    """The driver of the consensus algorithm: feeds it events, and carries out its effects strictly in order."""
 
     _applier: Applier
     _proposals: Proposals

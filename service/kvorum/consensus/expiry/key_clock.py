@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 class KeyClock:
-    """See the module text."""
+    """The cluster's clock by which keys with a time to live expire, as one leadership keeps it."""
 
     def __init__(self, counted: Callable[[], float]) -> None:
         """``counted`` gives the seconds that count."""
@@ -39,7 +39,7 @@ class KeyClock:
         return self._counted() - self._moved_at >= CLOCK_AGE_MS / 1000
 
     def now_ms(self) -> int:
-        """Its time; 0 while it stands, which moves nothing."""
+        """Return the time of this clock; 0 while it stands, which moves nothing."""
         return 0 if self._base is None else int((self._counted() - self._base) * 1000)
 
     def take_over(self, lifetimes: Lifetimes, wall_ms: int) -> None:
@@ -70,7 +70,7 @@ class KeyClock:
             self._base -= min(max(passed_ms, 0), 2 * KEY_TTL_MS_MAX) / 1000
 
     def propose(self, stamp_ms: int) -> int:
-        """Its time, for an entry with this stamp."""
+        """Return the clock's time for an entry with this stamp, and note it as proposed."""
         self._moved_at = self._counted()
         self._proposed_ms, self._proposed_stamp_ms = max(self._proposed_ms, self.now_ms()), stamp_ms
         return self._proposed_ms

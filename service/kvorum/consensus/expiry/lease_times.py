@@ -26,7 +26,7 @@ ENDED_MAX: Final = 1000
 
 
 class LeaseTimes:
-    """See the module text. All times are those of `Timekeeper.now`."""
+    """The leader's record of when each lease runs out. All times are those of `Timekeeper.now`."""
 
     def __init__(self) -> None:
         self._ended_at: dict[Index, float] = {}

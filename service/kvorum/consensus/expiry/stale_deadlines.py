@@ -32,7 +32,7 @@ MANY: Final = 25
 
 
 class StaleDeadlines:
-    """See the module text."""
+    """The leader's search for deadlines of deleted or rewritten keys, whose removal it proposes."""
 
     def __init__(
         self, standing: Standing, state: KvStoreExecutor, keeper: Timekeeper, clock: Callable[[], float]

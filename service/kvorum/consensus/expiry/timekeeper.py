@@ -56,7 +56,7 @@ CATCH_UP: Final = 2
 
 
 class Timekeeper:
-    """See the module text."""
+    """The leader's timer of leases and keys, which proposes the end of those that have run out."""
 
     def __init__(
         self,

@@ -50,7 +50,7 @@ class _Answer(NamedTuple):
 
 
 class WallClocks:
-    """See the module text."""
+    """The time that the wall clocks of a majority of the voters attest, found by asking the peers."""
 
     def __init__(self, standing: Standing, contacts: Contacts, dependencies: Dependencies, first_number: int) -> None:
         """``first_number`` differs for each process, so that an answer to an earlier one fits no question."""

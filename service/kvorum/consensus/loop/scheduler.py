@@ -38,7 +38,7 @@ class Job(Protocol):
 
 
 class Scheduler:
-    """See the module text."""
+    """The queues of long jobs, which share one time slice per turn of the event loop."""
 
     def __init__(
         self, clock: Callable[[], float], soon: Callable[[Callable[[], None]], object], slices: int = 1

@@ -128,7 +128,7 @@ class Spacing:
 
 
 class Grouping:
-    """See the module text."""
+    """The rules for when a leader appends waiting writes: at once when idle, in large groups under load."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], flush: Callable[[], None]) -> None:
         """``flush`` is called when a wait has run out, and must ask `holds_back` again."""

@@ -524,7 +524,7 @@ class Proposals:
             self._flush_soon()
 
     def _take_back(self, proposals: list[_Proposal]) -> None:
-        """These are certainly not in the log: propose them again first, in their order, or refuse them."""
+        """Queue proposals that are certainly not in the log again, first and in their order, or refuse them."""
         now = self._clock()
         proposals.sort(key=lambda proposal: proposal.sequence, reverse=True)
         for proposal in proposals:

@@ -335,12 +335,12 @@ class _Confirmation:
         self.refusal: asyncio.Future[Refusal | None] = asyncio.get_running_loop().create_future()
 
     def serve(self) -> None:
-        """It is."""
+        """Tell the waiter that the read is legal."""
         if not self.refusal.done():
             self.refusal.set_result(None)
 
     def refused(self, refusal: Refusal) -> None:
-        """It will not be in time."""
+        """Tell the waiter why the read will not be legal in time."""
         if not self.refusal.done():
             self.refusal.set_result(refusal)
 

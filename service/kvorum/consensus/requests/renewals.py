@@ -84,7 +84,7 @@ class _Confirmation:
 
 
 class Renewals:
-    """See the module text."""
+    """The lease renewals of a node, which go to the leader in batches and are confirmed without a log entry."""
 
     def __init__(
         self,

@@ -115,7 +115,7 @@ def _somebody_serves(facts: Facts) -> bool:
 
 
 def _heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
-    """Those of some peers that can take over, the best first."""
+    """Return the peers in ``among`` that can take over the leadership, the best first."""
     able = [peer for peer in facts.caught_up if peer in among and facts.peers[peer].can_lead]
     return sorted(able, key=lambda peer: facts.peers[peer].sickness is not None)
 

@@ -103,7 +103,7 @@ class Progress(Waits):
     _was_behind = False
 
     def look(self, now: float, step_s: float, position: int, *, is_behind: bool) -> None:
-        """It waits if it was behind at the last look, and has not moved since."""
+        """Update the current wait, which grows if the position was behind at the last look and has not moved since."""
         if position != self._position or (self._was_behind and not is_behind):
             self.end(now, self.current_s)
         elif self._was_behind:

@@ -106,7 +106,7 @@ class _Window:
 
 
 class Retention:
-    """See the module text; `tick` is all there is to call."""
+    """The policy that proposes which history and sessions may be forgotten; `tick` is all there is to call."""
 
     def __init__(
         self,

@@ -96,7 +96,7 @@ class _Outgoing:
 
 
 class Snapshots:
-    """See the module text. Everything runs on the loop."""
+    """A node's snapshot transfers: offers and sends its state, or receives a peer's. Everything runs on the loop."""
 
     def __init__(
         self,

@@ -55,7 +55,7 @@ def release_flaw(greeting: Greeting, risen: int) -> str | None:
 
 
 class Versions:
-    """See the module text."""
+    """The keeper of the cluster version, which raises it once every member can apply what it allows."""
 
     def __init__(
         self,

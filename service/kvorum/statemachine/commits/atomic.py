@@ -109,7 +109,7 @@ class NewestValues:
 
 
 class AtomicOperations:
-    """Those of one commit: what they read and make has a bound, whatever the size of the commit."""
+    """The atomic operations of one commit. What they read and make has a bound, whatever the size of the commit."""
 
     def __init__(self, values: NewestValues, cluster_version: int) -> None:
         self._values = values

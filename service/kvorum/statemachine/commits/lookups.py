@@ -27,7 +27,7 @@ _READING_VALUES: Final = (MutationKind.IF_EQUAL, *INCREMENT_KINDS)
 
 
 class Lookups:
-    """Those of one commit."""
+    """The operations of one commit that look at their key first, such as conditions and increments."""
 
     def __init__(
         self,

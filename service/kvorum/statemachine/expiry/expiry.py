@@ -778,7 +778,7 @@ class StagedLifetimes:
         return ended
 
     def _still_bound(self, keys: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
-        """Those of these keys whose newest version is the given one, in their order."""
+        """Return the keys whose newest version is still the one given with them, in their order."""
         newest = self._versions([CURRENT + key for key, _ in keys])
         return {
             key: version

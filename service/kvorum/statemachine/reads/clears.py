@@ -80,7 +80,7 @@ class Clear(NamedTuple):
         return self.begin <= other.begin and other.end <= self.end
 
     def row(self, part: int) -> tuple[bytes, bytes]:
-        """Its row in the store; ``part`` counts those of one commit."""
+        """Return the key and value that store this clear; ``part`` numbers the clears of one commit."""
         key = CLEAR_PREFIX + pack_u64(self.version) + pack_u32(part)
         return key, pack_u32(len(self.begin)) + self.begin + self.end
 
@@ -102,7 +102,7 @@ _version: Final = attrgetter("version")
 
 
 class Clears:
-    """Those that the store remembers, in memory."""
+    """The range clears that the store remembers, held in memory."""
 
     def __init__(self, view: View, gaps: Gaps) -> None:
         self._gaps = gaps
@@ -123,7 +123,7 @@ class Clears:
         self.remembered += clears
 
     def within(self, begin: bytes, end: bytes) -> list[Clear]:
-        """Those that have deleted something between two `current` keys, oldest first."""
+        """Return the clears that overlap the range between two `current` keys, oldest first."""
         return [clear for clear in self.remembered if clear.begin < end and begin < clear.end]
 
     def rows(self, store: View, begin: bytes, end: bytes, low_watermark: Index) -> Iterator[tuple[bytes, bytes] | None]:
@@ -133,11 +133,11 @@ class Clears:
         return self._gaps.rows(store, begin, end, max([low_watermark, *covering]), VERSION_LIMIT, reverse=False)
 
     def above(self, version: Index) -> Sequence[Clear]:
-        """Those after a version."""
+        """Return the clears after a version."""
         return self.remembered[bisect_right(self.remembered, version, key=_version) :]
 
     def up_to(self, version: Index) -> Sequence[Clear]:
-        """Those at or below a version."""
+        """Return the clears at or below a version."""
         return self.remembered[: bisect_right(self.remembered, version, key=_version)]
 
     def forget(self, version: Index) -> None:

@@ -79,7 +79,7 @@ class AccessRecords:
                 batch.delete(ACCOUNT_PREFIX + name)
 
     def adopt(self, change: AccessChange, version: Index) -> None:
-        """Its group is written: it counts."""
+        """Apply a change of access, once its group is written."""
         self.version, self.closed = version, change.closed
         # A new one each time: others hold on to the old one.
         self.records = {name: record for name, record in (self.records | dict(change.records)).items() if record}

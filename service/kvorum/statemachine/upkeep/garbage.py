@@ -168,6 +168,6 @@ class Garbage:
 
 
 def _stored_bytes(history_key: bytes, value: bytes) -> int:
-    """Of a version: its row in `history`, and the one that it had in `current`."""
+    """Return the bytes that a version takes: its row in `history`, and the one that it had in `current`."""
     copies = 2 if len(value) <= INLINE_VALUE_BYTES_MAX else 1
     return 2 * len(history_key) + HISTORY_SUFFIX_BYTES + copies * len(value)

@@ -37,7 +37,7 @@ _SET: Final = KIND_SET[0]
 
 def retained_rows(view: View, low_watermark: Index, begin: bytes = CURRENT) -> Iterator[tuple[bytes, bytes] | None]:
     """
-    Those rows in order, from a key on.
+    Yield the rows that some readable version needs, in order, from a key on.
 
     None stands for about a small row's work that has brought no row. So a caller that counts items and their bytes
     pauses in time, also among large values that only wait for the sweep.

@@ -38,11 +38,11 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - the limit is fixed
-        """Of its keys."""
+        """Return the limit on the number of keys."""
         return {"keys": GET_MANY_KEYS_MAX}
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read each key, and some right even without one: the reply has a version."""
+        """Require the right to read each key, and some right to read even without keys: the reply has a version."""
         family, keys = self.request.column_family, self.request.keys
         for key in keys if isinstance(keys, list) else ():
             if (refusal := rights.key(Right.READ, family, key)) is not None:
@@ -66,7 +66,7 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
 
     @property
     def keys_read(self) -> tuple[bytes, list[bytes]]:
-        """Its family and its keys, for routing on a full disk."""
+        """Return the family and the keys that this call reads, for routing on a full disk."""
         return self.family, self.keys
 
     def read(self) -> None:

@@ -53,7 +53,7 @@ class CacheCall(ReadCall):
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - the limit is fixed
-        """Of its keys and values."""
+        """Return the limits on the numbers of keys and values."""
         return {"keys": KEYS_MAX, "values": KEYS_MAX}
 
     def forbidden(self, rights: Rights) -> Refusal | None:
@@ -76,7 +76,7 @@ class CacheCall(ReadCall):
         )
 
     def read(self) -> None:
-        """It is this call's turn."""
+        """Pass the request to the cache, now that it is this call's turn."""
         self.connection.edge.cache.ask(self.asked, self, self.deadline)
 
     def replied(self, reply: requests.Reply) -> None:
@@ -154,7 +154,7 @@ class CacheWriteCall(CacheCall, method="cacheWrite"):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to write the cache's name; for a clear all names that extend it, and for a result to read it."""
+        """Require the right to write the cache's name (for a clear, all that extend it); for a result, to read it."""
         name, kind = self.request.cache or b"", _WRITES.get(self.request.type or b"")
         if kind == Kind.CLEAR:
             return rights.range(Right.WRITE, DEFAULT_FAMILY, name, name + BEHIND_ALL)

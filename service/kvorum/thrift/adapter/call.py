@@ -83,7 +83,7 @@ if TYPE_CHECKING:
             """Whether the client retries."""
 
         def shared_watches(self) -> Any:
-            """Its `shared_watches.SharedWatches`."""
+            """Return the connection's `shared_watches.SharedWatches`."""
             ...
 
         def end_hold_back(self) -> None:

@@ -104,7 +104,7 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:
-        """Of its operations and its conflict set."""
+        """Return the limits on the number of operations and the size of the conflict set."""
         conflicts = dict.fromkeys(("read_conflict_keys", "read_conflict_ranges"), settings.conflict_items_max)
         return {"operations": settings.transaction_operations_max, **conflicts}
 

@@ -119,7 +119,7 @@ class RenewLeaseCall(Call, method="renewLease"):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to own the lease."""
+        """Require some right to write, and refuse a lease that is known to be another user's."""
         return rights.some(Right.WRITE) or foreign_lease(self.connection.edge, rights, self.request.lease_id or 0)
 
     def handle(self, request: Request) -> None:

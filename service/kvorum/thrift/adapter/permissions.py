@@ -46,7 +46,7 @@ class ForClients:
 
 
 class ForWriters:
-    """It takes an entry of the log and a session, even if it changes no key: readers must not use those up."""
+    """A mixin for calls that take a log entry and a session even if no key changes: readers must not use those up."""
 
     __slots__ = ()
 
@@ -56,7 +56,7 @@ class ForWriters:
 
 
 class ForAdministrators:
-    """It concerns the whole node or the whole cluster."""
+    """A mixin for calls that concern the whole node or the whole cluster."""
 
     __slots__ = ()
 

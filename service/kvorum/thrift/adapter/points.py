@@ -43,7 +43,7 @@ class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
     __slots__ = ("family", "key", "versioned")
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read the key."""
+        """Require the right to read the key."""
         key, family, _, _, _ = self.request
         return None if key is None else rights.key(Right.READ, family, key)
 
@@ -71,7 +71,7 @@ class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
 
     @property
     def keys_read(self) -> tuple[bytes, list[bytes]]:
-        """Its family and its key, for routing on a full disk."""
+        """Return the family and the key that this call reads, for routing on a full disk."""
         return self.family, [self.key]
 
     def read(self) -> None:
@@ -111,7 +111,7 @@ class SnapshotGetCall(ReadCall, method="snapshotGet", fault=FaultTarget.GET):
     __slots__ = ("family", "key", "version")
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read the key."""
+        """Require the right to read the key."""
         return rights.key(Right.READ, self.request.column_family, self.request.key or b"")
 
     def handle(self, request: Request) -> None:
@@ -157,5 +157,5 @@ class SetReadVersionCall(ForClients, ReadCall, method="setReadVersion"):
         self.ask_routing(version=request.version)
 
     def read(self) -> None:
-        """It is readable."""
+        """Answer that the version is readable."""
         self.answer()

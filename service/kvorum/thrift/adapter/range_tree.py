@@ -32,7 +32,7 @@ class Span[Owner]:
 
 
 class RangeTree[Owner]:
-    """See the module text."""
+    """An index of ranges that may overlap, as a B-tree ordered by their begins."""
 
     def __init__(self) -> None:
         self._root: Span[Owner] = Span(b"", b"")

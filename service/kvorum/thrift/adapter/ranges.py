@@ -80,7 +80,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
         """Whether the reply names its version."""
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read all of the range, whatever is in it. The range of a subspace is cut to the grant."""
+        """Require the right to read the whole range, whatever is in it. The range of a subspace is cut to the grant."""
         query = self._query(self.request)
         begin, end = keys_of(query)
         if rights.range(Right.READ, query.family, begin, end) is None:

@@ -104,11 +104,11 @@ class WatchCall(ReadCall, method="watch"):
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - the limit is fixed
-        """Of its ranges."""
+        """Return the limit on the number of ranges."""
         return {"ranges": WATCH_RANGES_MAX}
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read all of its ranges, whatever changes in them. That of a subspace is cut to the grant."""
+        """Require the right to read each whole range, whatever changes in it. A subspace is cut to the grant."""
         ranges = self.request.ranges
         if not isinstance(ranges, list):
             return None
@@ -145,7 +145,7 @@ class WatchCall(ReadCall, method="watch"):
         return edge.routing.knows(self, self.received, deadline)
 
     def read(self) -> None:
-        """Its turn has come."""
+        """Begin the watch when its turn has come, or fail it if its position is from another history."""
         point, state = self.point, self.connection.edge.state
         if point is not None and (point[0] > state.applied_index or state.terms.contradict(*point)):
             self.fail(OTHER_HISTORY)

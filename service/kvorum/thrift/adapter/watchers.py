@@ -170,7 +170,7 @@ class SharedChanges:
 
 
 class Watchers:
-    """See the module text. It is itself who waits, for all of them together, until something is applied."""
+    """The watch calls that wait on this node. This object waits for them all together, until something is applied."""
 
     def __init__(
         self,

@@ -37,7 +37,7 @@ class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to write the key, and to own its lease."""
+        """Require the right to write the key, and that the caller owns its lease."""
         key, _, family, _, _, _, lease_id, _ = self.request
         refusal = None if key is None else rights.key(Right.WRITE, family, key)
         if refusal is None and lease_id is not None:
@@ -87,7 +87,7 @@ class DeleteCall(WriteCall, method="deleteKey", fault=FaultTarget.DELETE):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to write the key."""
+        """Require the right to write the key."""
         key, family, _, _, _ = self.request
         return None if key is None else rights.key(Right.WRITE, family, key)
 
@@ -137,7 +137,7 @@ class StampedKeyCall(_StampCall, method="setVersionstampedKey"):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to write whatever key may come of it."""
+        """Require the right to write every key that the versionstamp may produce."""
         return rights.range(Right.WRITE, self.request.column_family, *stamped_key(self.request.key_prefix or b""))
 
     def handle(self, request: Request) -> None:
@@ -156,7 +156,7 @@ class StampedValueCall(_StampCall, method="setVersionstampedValue"):
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to write the key."""
+        """Require the right to write the key."""
         return rights.key(Right.WRITE, self.request.column_family, self.request.key or b"")
 
     def handle(self, request: Request) -> None:

@@ -46,7 +46,7 @@ _CROWDED: Final = f"{LOOKS_MAX} others already look at the load of this node; en
 
 
 class Meter:
-    """See the module text. Whoever connects the node's parts sets the three functions that follow."""
+    """The meter that books calls for each looker. Whoever wires the node sets the three functions that follow."""
 
     switch: Callable[[bool], None]
     """Leads the routes to the measuring calls, or back."""

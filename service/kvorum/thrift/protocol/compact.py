@@ -90,7 +90,7 @@ class Feed:
 
     @property
     def kept_bytes(self) -> int:
-        """Of those that came; what was translated is kept until the next `add`."""
+        """The number of received bytes that are held; what was translated is kept until the next `add`."""
         return len(self._data)
 
     def turn_is_over(self) -> bool:
