@@ -241,6 +241,8 @@ class Meeting(Model):
         """No worker runs at first. Then one with a wrong clock is stopped, and one with a right clock does the rest."""
         for task in ("adrawn", "drawn"):
             self.put(Drawn(f"stopped-{task}", f"{task} None 600", "gate", priority=2, expires=86_400))
+        for name, expires in ("expired", -60), ("heir", math.inf):
+            self.put(Drawn(name, "drawn None None", ".", key="left", expires=expires))
         for _ in range(60):
             self.put(self.draw())
         error_s = self.chance.choice((-2, 7200))
