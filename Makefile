@@ -20,8 +20,9 @@ LOCK := .ci/requirements-dev.lock
 PYTHON_VERSION := $(file < $(dir $(lastword $(MAKEFILE_LIST))).python-version)
 # uv finds that Python, or downloads it. `make demo PYTHON=/path/to/python` names a copy of it.
 PYTHON ?= $(PYTHON_VERSION)
-# The machine's uv, unless it is older than Python 3.14; otherwise one that the first environment fetches.
-UV = $(or $(shell uv --version 2>/dev/null | grep -qv '^uv 0\.[0-8]\.' && command -v uv),build/uv)
+# The machine's uv, unless it is older than Python 3.14; otherwise one that pip fetches for the first environment.
+FETCHED := build/fetched
+UV = $(or $(shell uv --version 2>/dev/null | grep -qv '^uv 0\.[0-8]\.' && command -v uv),$(FETCHED)/bin/uv)
 # Like pip, uv then trusts the machine's certificates, such as that of a company's proxy.
 export UV_SYSTEM_CERTS ?= true
 # Each environment gets pip too: it downloads source packages, and whoever activates an environment expects it.
@@ -369,8 +370,12 @@ HAS_RIGHT_PYTHON = $(@D)/bin/python -c 'import sys; sys.exit(sys.prefix == sys.b
 NEEDS_PYTHON = { echo "this needs Python $(PYTHON_VERSION): put python$(PYTHON_VERSION) on the PATH, or call make PYTHON=/path/to/python$(PYTHON_VERSION)" >&2; exit 1; }
 
 # python3 runs outside the checkout, where pyenv would insist on the Python of .python-version.
+PIP = cd / && PIP_REQUIRE_VIRTUALENV=0 PIP_ROOT_USER_ACTION=ignore python3 -m pip --disable-pip-version-check
+NEEDS_UV = { echo "this needs uv or pip: install one of them (on Debian: apt install python3-pip), and call make again" >&2; exit 1; }
+
 define create_venv
-@test -x "$(UV)" || { echo "fetching uv into $(UV)"; cd / && python3 "$(CURDIR)/.ci/fetch_uv.py" "$(CURDIR)/$(UV)"; }
+@test -x "$(UV)" || ($(PIP) --version &>/dev/null) || $(NEEDS_UV)
+@test -x "$(UV)" || { echo "fetching uv into $(FETCHED)"; $(PIP) install --quiet --no-user --upgrade --only-binary :all: --target "$(CURDIR)/$(FETCHED)" 'uv>=0.9'; }
 @$(HAS_RIGHT_PYTHON) || { echo "building $(@D) with Python $(PYTHON)"; rm -f $(@D)/.*ready; "$(UV)" venv --quiet --no-project --allow-existing --python "$(PYTHON)" $(@D) && $(HAS_RIGHT_PYTHON); } || $(NEEDS_PYTHON)
 endef
 

@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-import ast
-import hashlib
 import json
 import os
-import runpy
 import shutil
 import subprocess
 import sys
@@ -171,38 +168,30 @@ def test_wrong_python_is_refused_before_anything_is_installed(programs):
 
 @pytest.mark.parametrize(("found", "fetches"), [("exit 127", 1), ("echo uv 0.8.24", 1), (UV, 0), ("echo uv 0.10.1", 0)])
 def test_uv_is_fetched_once_unless_the_machine_has_one_that_knows_our_python(programs, found, fetches):
-    """A shim of pyenv is on the PATH even if it has no program to run."""
+    """A shim of pyenv is on the PATH even if it has no program to run. The real pip follows the user's index."""
     programs.add("uv", does=found)
-    programs.add("fetched/uv", ".venv/bin/python", ".venv/bin/kvorum")
-    programs.add("python3", does=f'install -D "{programs.folder}/fetched/uv" "$2"')
+    programs.add("wheel/uv", ".venv/bin/python", ".venv/bin/kvorum")
+    programs.add("python3", does=f'PIP_NO_INDEX=1 PIP_FIND_LINKS="{programs.folder}/wheel" "{sys.executable}" "$@"')
+    with zipfile.ZipFile(programs.folder / "wheel/uv-1-py3-none-any.whl", "w") as wheel:
+        wheel.write(programs.folder / "wheel/uv", "uv-1.data/scripts/uv")
+        wheel.writestr("uv-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: uv\nVersion: 1\n")
+        wheel.writestr("uv-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\n")
+        wheel.writestr("uv-1.dist-info/RECORD", "")
 
     assert installs(programs, "demo") == ["server"]
-    assert len(programs.calls("python3")) == fetches
+    assert sum(" install " in call for call in programs.calls("python3")) == fetches
     assert installs(programs, "install") == ["all"]
     assert not programs.calls("python3")
 
 
-def test_an_old_python_can_fetch_uv():
-    """The formatter writes for the newest Python."""
-    assert ast.parse((ROOT / ".ci/fetch_uv.py").read_text(), feature_version=(3, 6))
+def test_python_without_pip_gets_one_line_of_advice(programs):
+    """Debian installs its Python without pip."""
+    programs.add("uv", does="exit 127")
+    programs.add("python3", does=f'"{sys.executable}" -I -S "$@"')
 
+    advice, _ = programs.make("READY=.venv/.ready", "install").stderr.splitlines()
 
-def test_only_a_uv_with_the_listed_hash_is_unpacked(tmp_path):
-    """A failure leaves no program, which make would take for a whole one."""
-    fetch = runpy.run_path(str(ROOT / ".ci/fetch_uv.py"))["fetch"]
-    wheel, program = tmp_path / "uv.whl", tmp_path / "build/uv"
-    with zipfile.ZipFile(wheel, "w") as archive:
-        archive.writestr("uv-1.data/scripts/uv", "#!/bin/sh\necho whole")
-    sha256 = hashlib.sha256(wheel.read_bytes()).hexdigest()
-
-    with pytest.raises(SystemExit, match="wrong hash: install uv"):
-        fetch(wheel.as_uri(), sha256[::-1], program)
-    with pytest.raises(SystemExit, match="cannot fetch .* install uv"):
-        fetch((tmp_path / "missing").as_uri(), sha256, program)
-    assert not program.exists()
-
-    fetch(wheel.as_uri(), sha256, program)
-    assert subprocess.check_output([program], text=True) == "whole\n"
+    assert advice.startswith("this needs uv or pip")
 
 
 def test_make_test_runs_no_scenario(programs):
