@@ -409,6 +409,8 @@ class EmbeddedNode:
         assert self._node is not None, "it was opened"
         try:
             self._stop_sharing()
+            while self._is_adopting():  # noqa: ASYNC110 - it takes a few turns of the loop
+                await asyncio.sleep(0)
             try:
                 await asyncio.wait_for(self._node.stop(), CLOSE_S)
             except TimeoutError:
