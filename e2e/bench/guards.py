@@ -38,7 +38,6 @@ def _ceiling(worst: float) -> Guard:
 # The comment beside a guard has the range of good commits' medians, if there were several.
 
 # steady: as multiples of etcd's figures
-PEAK_RATE: Final = _floor(1.48)  # 1.42 to 1.48 on the Xeon; 1.49 to 2.13 on the EPYC
 PACED_P99: Final = _ceiling(0.87)  # from 0.23
 PACED_CPU: Final = _ceiling(0.84)  # from 0.50
 PACED_WRITTEN: Final = _ceiling(1.28)  # from 0.82

@@ -2,7 +2,7 @@
 
 import math
 import statistics
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
 from bench import guards
@@ -12,7 +12,8 @@ from bench.verdicts import MIB, Verdict, at_most, steady
 
 Run = dict[str, Any]
 """One scenario on one store: its conditions, its windows, and what was seen at its end."""
-Criteria = dict[str, Guard]
+Criteria = Mapping[str, Guard | None]
+"""The figures to compare. One without a guard is only reported."""
 Ratio = Callable[[str, list[float], list[float]], float]
 
 CONDITIONS: Final = ("scenario", "size", "rate", "retention", "window_s")
@@ -20,7 +21,7 @@ FIGURES: Final = {"rate_per_s": "writes/s", "p99_ms": "p99 in ms", "cpu_percent"
 BESIDE_ETCD: Final[dict[str, Criteria]] = {
     "light": {"written_mb_s": guards.LIGHT_WRITTEN, "p99_ms": Guard(at_most, 1.0)},
     "paced": {"p99_ms": guards.PACED_P99, "cpu_percent": guards.PACED_CPU, "written_mb_s": guards.PACED_WRITTEN},
-    "peak": {"rate_per_s": guards.PEAK_RATE},
+    "peak": {"rate_per_s": None},
     "queue": {},
 }
 BESIDE_SMALLER: Final = {"written_mb_s": guards.LARGE_STORE_WRITTEN, "p99_ms": Guard(at_most, 1.5)}
@@ -55,10 +56,12 @@ def _compare(
     for figure, guard in criteria.items():
         title = f"{name}: {FIGURES[figure]}, {beside}"
         own, theirs = ([summary(run)[figure] for run in runs[: min(len(ours), len(others))]] for runs in (ours, others))
-        if all(theirs):
-            yield guard.judge(title, ratio(title, own, theirs))
-        else:
+        if not all(theirs):
             yield Verdict(title, ok=False, reason="nothing was counted; does the data lie on a disk?")
+            continue
+        median = ratio(title, own, theirs)
+        if guard is not None:
+            yield guard.judge(title, median)
 
 
 def _keeps_up(name: str, ours: list[Run], ratio: Ratio) -> Iterator[Verdict]:

@@ -31,7 +31,6 @@ def _failed(runs, earlier=()):
 AT_LIMITS = {
     "light": {"written_mb_s": 5.2},
     "paced": {"p99_ms": 11.2, "cpu_percent": 54, "written_mb_s": 6.6},
-    "peak": {"rate_per_s": 2290},
     "queue": {},
 }
 
@@ -46,7 +45,6 @@ AT_LIMITS = {
         ("paced", {"cpu_percent": 55}, "CPU"),
         ("paced", {"written_mb_s": 6.7}, "disk"),
         ("paced", {"end": {"largest_bytes": 200 * 2**20}}, "largest"),
-        ("peak", {"rate_per_s": 2270}, "writes/s"),
         ("queue", {"rate_per_s": 1799}, "rate in every window"),
         ("queue", {"end": {"compacted_bytes": 0}}, "largest"),
     ],
@@ -69,13 +67,23 @@ def test_one_stalled_window_counts():
     assert len(_failed([ours, _run("light", "etcd")])) == 1
 
 
-@pytest.mark.parametrize(("rates", "failed"), [((2000, 1200, 4800), 0), ((9000, 1000, 4000), 1)])
-def test_rounds_are_judged_by_the_median_of_their_ratios(rates, failed):
+@pytest.mark.parametrize(("waits", "failed"), [((12, 4, 30), 0), ((5, 6, 48), 1)])
+def test_rounds_are_judged_by_the_median_of_their_ratios(waits, failed):
     """Neither the first round decides, nor the quotient of the medians."""
-    ours = [_run("peak", rate_per_s=rate) for rate in rates]
-    etcd = [_run("peak", "etcd", rate_per_s=rate) for rate in (2000, 1000, 4000)]
+    ours = [_run("light", p99_ms=wait) for wait in waits]
+    etcd = [_run("light", "etcd", p99_ms=wait) for wait in (10, 5, 40)]
 
     assert len(_failed([*ours, *etcd])) == len(_failed(ours, etcd)) == failed
+
+
+def test_peak_is_reported_and_not_judged():
+    """Its ratio to etcd depends too much on the processor."""
+    reported = []
+
+    verdicts = judge([_run("peak", rate_per_s=500), _run("peak", "etcd")], [], lambda *ratio: reported.append(ratio))
+
+    assert list(verdicts) == []
+    assert reported == [("peak: writes/s, kvorum / etcd", [500], [2000])]
 
 
 def test_a_large_store_is_compared_with_a_smaller_one_and_not_with_its_etcd():
