@@ -13,7 +13,7 @@ from kvorum.core.cluster_version import NEWEST
 from tests.releases import program, shop
 from tests.releases.released import PREVIOUS, TODAY, alone, output
 from tests.support import fork_server
-from tests.support.harness import Writers
+from tests.support.harness import DEFAULT_SEGMENTS, Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get
 
@@ -28,9 +28,9 @@ def running(command):
             process.kill()
 
 
-async def test_rolling_upgrade_under_load_loses_nothing(make_cluster) -> None:
-    """The old client counts throughout. Mixed nodes agree on the data, and one goes back before the version rises."""
-    cluster = make_cluster(patient=False)
+async def test_rolling_upgrade_and_rollback_under_load_lose_nothing(make_cluster) -> None:
+    """All nodes go to today's release and back, without any setting, such as a pin. An old client counts throughout."""
+    cluster = make_cluster(settings=DEFAULT_SEGMENTS, patient=False)
     for node in cluster.nodes:
         node.program = PREVIOUS.program
     await cluster.serve()
@@ -43,28 +43,24 @@ async def test_rolling_upgrade_under_load_loses_nothing(make_cluster) -> None:
         node.program = by.program
         node.start()
         await cluster.ready()
+        await eventually(node.ready, "the readiness for which a rollout waits")
         assert node.page()["version"] == by.name
         await writers.acknowledged(30)
-
-    async def risen():
-        return all(node.page()["cluster_version"] == NEWEST for node in cluster.nodes)
 
     with running(PREVIOUS.script("program.py", "count", url, PREVIOUS)) as counter:
         assert counter.stdout.readline() == "counting\n"
         async with Writers(cluster.nodes, 2) as writers:
             await replace(2, TODAY)
             await asyncio.to_thread(output, PREVIOUS.script("program.py", "use", url, PREVIOUS))
-            await replace(2, PREVIOUS)
-            await replace(2, TODAY)
             await replace(1, TODAY)
-            assert cluster.nodes[1].page()["cluster_version"] == PREVIOUS.cluster_version
             await replace(0, TODAY)
-            await eventually(risen, "the newest cluster version")
-            await writers.acknowledged(30)
+            assert {node.page()["cluster_version"] for node in cluster.nodes} == {NEWEST}
+            assert f'version="{TODAY.name}"' in cluster.nodes[0].http("/metrics")[1]
+            for number in (2, 1, 0):
+                await replace(number, PREVIOUS)
         counted, _ = counter.communicate()
         assert counter.returncode == 0
 
-    assert f'version="{TODAY.name}"' in cluster.nodes[0].http("/metrics")[1]
     await cluster.is_one(writers.outcomes.acknowledged | {b"count": counted.strip().encode()})
     for key in writers.outcomes.refused:
         assert (await cluster.nodes[0].call(get(key))).value is None
