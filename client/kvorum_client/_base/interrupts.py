@@ -2,7 +2,7 @@
 What keeps a call safe from signal handlers, which run between any two steps of the main thread.
 
 A handler may make calls itself, so a caller never holds a lock that another thread needs to answer one. It may raise
-anything, so an ``except`` in a caller's thread that does not raise the same error again begins with `pass_on`.
+too, so an ``except`` in a caller's thread that could swallow its error begins with `pass_on` (DESIGN.md says which).
 """
 
 from __future__ import annotations

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client._base import beside_gevent
 from kvorum_client._base.inline import here
-from kvorum_client._base.interrupts import pass_on, sheltered
+from kvorum_client._base.interrupts import sheltered
 from kvorum_idl.clock import sleep
 
 if TYPE_CHECKING:
@@ -107,8 +107,7 @@ def hand_over(work: Callable[[], object], *, may_drop: bool = True) -> bool:
     if process not in _writers and _writers.setdefault(process, new := _Writer()) is new:
         try:
             sheltered(new.start)
-        except RuntimeError as problem:  # the process is ending, or has too many threads
-            pass_on(problem)
+        except RuntimeError:  # the process is ending, or has too many threads
             del _writers[process]
             return False
     _writers[process].put(work, PATIENCE_S if patience_s is None else patience_s, may_drop=may_drop)

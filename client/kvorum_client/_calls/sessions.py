@@ -13,7 +13,6 @@ import asyncio
 import secrets
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import UnavailableError
 from kvorum_idl.values import CLIENT_ID_BYTES
 
@@ -76,8 +75,7 @@ class Sessions:
         """Lane and request id for one write of any thread, which has the lane alone until it gives it back."""
         try:
             lane = self._idle.pop()
-        except IndexError as error:
-            pass_on(error)
+        except IndexError:
             lane = Lane(self._new_id())
         lane.next_id += 1
         return lane, lane.next_id - 1

@@ -202,8 +202,7 @@ class Lines:
         """An idle line, which the caller must give back, end or drop."""
         try:
             return None if self.wanted else self.idle.pop()
-        except IndexError as error:
-            pass_on(error)
+        except IndexError:
             return None
 
     def give_back(self, line: Line) -> None:

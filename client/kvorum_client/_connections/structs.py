@@ -9,7 +9,6 @@ from thriftpy2.thrift import TApplicationException, TDecodeException, TMessageTy
 from thriftpy2.transport.memory import TCyMemoryBuffer  # type: ignore[attr-defined]
 
 import kvorum_idl
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import InvalidRequestError, NotOfferedError, ProtocolViolationError
 from kvorum_client.results import KeyValue
 from kvorum_idl.readers import reader
@@ -106,8 +105,7 @@ def _encode(name: str, sequence: int, body: object) -> bytes:
     """Bytes of one call. It has its buffer alone: a signal handler or a finalizer may encode another one meanwhile."""
     try:
         encoder = _encoders.pop()
-    except IndexError as error:
-        pass_on(error)
+    except IndexError:
         buffer = TCyMemoryBuffer(b"", _ENCODER_BYTES)
         encoder = buffer, TCyBinaryProtocol(buffer)
     buffer, protocol = encoder

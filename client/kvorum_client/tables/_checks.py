@@ -70,7 +70,6 @@ class Checks[R]:
         try:
             record = self.shape.read(to_text(given.fields))
         except ValueError as error:
-            pass_on(error)
             msg = f"the function of the rewrite must return other fields: {error}"
             raise ValueError(msg) from None
         for gap in model_gaps(self._models, self._watched, record, given.fields):

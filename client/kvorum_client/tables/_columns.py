@@ -50,7 +50,6 @@ class Columns[R]:
             whole = self._indexable(self._keeping(given, [path[0] for path in unknown]), given)
             self._checks.record(whole.encode())
         except ValueError as error:
-            pass_on(error)
             msg = (
                 f"{self._shape.name} must write {unknown[0][0]!r} anew, but does not know its member"
                 f" {unknown[0][-1]!r}. Remove that member in the function of the rewrite"
@@ -110,8 +109,8 @@ class Columns[R]:
         try:
             if self._is_read_back(fields | unknown):
                 return Row(fields | unknown, self._row.sort)
-        except ValueError as error:
-            pass_on(error)
+        except ValueError:
+            pass
         else:
             if self._is_read_back(fields):
                 return Row(self._with_unread(fields, unknown), self._row.sort)

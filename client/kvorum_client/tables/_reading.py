@@ -62,7 +62,6 @@ class Reading[R]:
             try:
                 records.append(None if stored is None else self.record(key, stored))
             except ValueError as error:
-                pass_on(error)
                 raise self._place.unreadable(key, error) from None
         return records
 
@@ -79,8 +78,8 @@ class Reading[R]:
         """Whether the values that the class has read are those of the entry. The stored ones decide if they differ."""
         try:
             own = self._stem + b"".join([sort_key(value_at(record, path)) for path in index.fields])
-        except (TypeError, ValueError) as error:  # such as a URL, which sorts as its text
-            pass_on(error)
+        except TypeError, ValueError:  # such as a URL, which sorts as its text
+            pass
         else:
             if entry in (own + key, own):
                 return True

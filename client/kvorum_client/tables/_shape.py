@@ -158,8 +158,7 @@ class Shape[R]:
         """The JSON of a record as pydantic writes it. Empty if it can't, as for bytes that are no UTF-8."""
         try:
             return self._serializer.to_json(record, by_alias=False, round_trip=True, warnings=False)
-        except ValueError as error:
-            pass_on(error)
+        except ValueError:
             return b""
 
     def dump(self, record: R, *, exclude_defaults: bool = False) -> dict[str, Any]:

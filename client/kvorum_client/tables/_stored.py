@@ -113,8 +113,7 @@ def _decode(name: str, stored: bytes) -> Definition:
             specs = [_spec(each, types) for each in found["indexes"]]
             return Definition(found["key"], {spec.name: spec for spec in specs}, types, found.get("nested", {}))
         msg = f"the table {name!r} has format {found['format']}, and this kvorum knows {FORMAT}: upgrade it"
-    except (ValueError, TypeError, KeyError) as error:
-        pass_on(error)
+    except ValueError, TypeError, KeyError:
         msg = f"the definition of the table {name!r} is damaged: put back an earlier version of its key 'definition'"
     raise InvalidRequestError(msg)
 

@@ -10,7 +10,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._api.inspection import Inspector
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.errors import ConflictError, InvalidRequestError
 from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tables import _writing
@@ -87,8 +86,8 @@ async def _must_invent_nothing(tr: Transaction, place: Place, checks: Checks[Any
             checks.record(stored)
         except InventionError as error:
             errors.append(place.unreadable(key[len(place.records) :], error))
-        except ValueError as error:
-            pass_on(error)
+        except ValueError:
+            pass
     if errors and len(errors) == len(pairs):
         raise errors[0]
 

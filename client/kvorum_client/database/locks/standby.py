@@ -11,8 +11,6 @@ import functools
 import math
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._base.interrupts import pass_on
-
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -64,6 +62,5 @@ def standby_for(host: Host, ttl: float) -> _Standby | None:
     """Leases of about the same time share one. None if no thread starts."""
     try:
         return _standbys(host, 2 ** math.floor(math.log2(ttl)) / LOOKS)
-    except RuntimeError as problem:
-        pass_on(problem)
+    except RuntimeError:
         return None

@@ -53,8 +53,7 @@ def _to_json(value: Any) -> str:
     """Compact, in Unicode and without NaN. An encoder notes what it is inside of, so threads cannot share one."""
     try:
         encode = _idle_encoders.pop()
-    except IndexError as error:
-        pass_on(error)
+    except IndexError:
         encode = _new_encoder({}, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False)
     text = "".join(encode(value, 0))
     _idle_encoders.append(encode)  # not after an error, which leaves its notes behind
@@ -67,8 +66,7 @@ def _from_json_together(values: Sequence[bytes]) -> list[Any] | None:
         return None
     try:
         found: list[Any] = json.loads("[" + f',"{_BOUNDARY}",'.encode().join(values).decode() + "]")
-    except (ValueError, RecursionError) as error:
-        pass_on(error)
+    except ValueError, RecursionError:
         return None
     is_aligned = len(found) == 2 * len(values) - 1 and found[1::2].count(_BOUNDARY) == len(values) - 1
     return found[::2] if is_aligned else None
@@ -109,7 +107,6 @@ class JsonCodec:
             msg = f"{error}: make a dict of it, pass its id, or use a codec of your own"
             raise TypeError(msg) from None
         except TypeError as error:
-            pass_on(error)
             problem = str(error).replace("keys must be str, int, float, bool or None", "use strings as keys")
             msg = (
                 f"{problem}: convert it first, as by str(...), list(...) or .hex(). "
@@ -129,8 +126,8 @@ class JsonCodec:
             found, end = _from_json(text, 0)
             if end == len(text):
                 return found
-        except (ValueError, StopIteration) as error:
-            pass_on(error)
+        except ValueError, StopIteration:
+            pass
         try:
             return json.loads(value)  # others may have written it, with spaces around
         except ValueError as error:
@@ -292,8 +289,8 @@ def decode_keys(space: Subspace, packed: Sequence[bytes], start: Key = ()) -> It
     if shared := unpack(stem, len(space.prefix)):
         try:
             return _unpack_all(packed, shared, len(stem))
-        except (ValueError, IndexError) as error:
-            pass_on(error)
+        except ValueError, IndexError:
+            pass
     return map(space.unpack, packed)
 
 
@@ -308,8 +305,8 @@ def _decode_batch(
                 return zip(
                     _unpack_all(packed, shared, skip) if shared else map(space.unpack, packed), found, strict=True
                 )
-            except (ValueError, IndexError) as error:
-                pass_on(error)
+            except ValueError, IndexError:
+                pass
     return _decode_each(space, codec, pairs, shared, skip)
 
 

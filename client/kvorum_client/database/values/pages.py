@@ -7,7 +7,6 @@ import hashlib
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database.values.order import rank
 from kvorum_client.errors import CursorError, InvalidRequestError
 
@@ -70,8 +69,8 @@ def _gap(stem: bytes, cursor: object) -> bytes:
     if isinstance(cursor, str) and len(cursor) <= _CURSOR_CHARACTERS_MAX:
         try:
             position = base64.urlsafe_b64decode(cursor + "==")[_CHECK_BYTES:]
-        except ValueError as error:
-            pass_on(error)
+        except ValueError:
+            pass
         else:
             if cursor == _cursor(stem, position, is_before=False):
                 return stem + position + b"\0"

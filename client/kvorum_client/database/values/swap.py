@@ -91,8 +91,7 @@ def _encode_expected(codec: Codec, key: Key, expected: Any) -> bytes:
     """The JSON codec reads some values that it refuses to write: NaN, infinity, and half of a surrogate pair."""
     try:
         return encode_value(codec, key, expected)
-    except ValueError as error:
-        pass_on(error)
+    except ValueError:
         if type(codec) is not JsonCodec:
             raise
         return json.dumps(expected).encode()
@@ -120,8 +119,7 @@ async def make_counter(client: KvorumClient, codec: Codec, packed: bytes) -> boo
         return True  # another program was faster
     try:
         counter = as_counter(codec.decode(stored))
-    except (ValueError, RecursionError) as error:
-        pass_on(error)
+    except ValueError, RecursionError:
         return False
     if counter is not None:
         await client.compare_and_set(packed, stored, counter, keep_ttl=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.read_ahead import NO_CHANGE, PAUSE_S_MIN, Backlog
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.connection import look_at
@@ -319,7 +318,6 @@ class AsyncChanges:
         stem = event.key[:-1]
         try:
             key = self._space.unpack(stem)
-        except ValueError as error:
-            pass_on(error)
+        except ValueError:
             return self._start
         return key if (event.key, event.value or None) == self._space.range(key) else self._start

@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database.values.codecs import JsonCodec, decode_listed
 from kvorum_client.database.values.order import has_floats, rank
 
@@ -45,8 +44,7 @@ class MirrorSnapshot(Mapping[Any, Any]):
         """Return the value of a key, or ``default`` if the key does not exist. A list or a dict is a copy."""
         try:
             name = marshal.dumps(key, 2)  # type: ignore[arg-type] # quicker than packing, and tells 1 from True and 1.0
-        except ValueError as error:  # a UUID, an enum or a named tuple
-            pass_on(error)
+        except ValueError:  # a UUID, an enum or a named tuple
             name = b"\0" + self._space.pack(key)
         value, copy = self._cache.get(name) or self._decode(key, name)
         if copy is not None:

@@ -11,7 +11,6 @@ import logging
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._base.interrupts import pass_on
 from kvorum_client.recipes.checks import signature
 from kvorum_client.tasks._stored.records import JobNotFoundError, current
 
@@ -126,8 +125,8 @@ def _copied(name: object, value: object) -> object:
     try:
         if isinstance(name, str) and repr(copy := json.loads(json.dumps(value))) == repr(value):
             return copy
-    except (TypeError, ValueError) as problem:
-        pass_on(problem)
+    except TypeError, ValueError:
+        pass
     msg = f"app.carry cannot pass {name!r}, since JSON would change this {type(value).__name__}"
     raise TypeError(msg + ": give carry two functions that convert it, as by str(...) or list(...), and back")
 

@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import itertools
 import json
 import subprocess
 import sys
 import threading
 from concurrent.futures import Future
+from dataclasses import dataclass
 from functools import partial
 
 import pytest
@@ -29,8 +31,8 @@ from tests.support.interrupting import is_new, traced
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 
 
-class AlarmError(kvorum.UnavailableError, TimeoutError, IndexError, ValueError, TypeError):
-    """Of every kind that the client catches for reasons of its own."""
+class AlarmError(kvorum.UnavailableError, TimeoutError):
+    """Of every kind that a handler may raise, and that the client catches for reasons of its own."""
 
 
 def in_thread(work):
@@ -213,17 +215,41 @@ def test_exception_of_a_parser_in_a_handler_does_not_turn_text_into_a_counter(db
     assert raised.value is alarm
 
 
-def test_exception_in_the_check_of_a_carried_value_is_raised(db):
-    """It must not pass for the refusal of that value."""
-    app, alarm = kvorum.Tasks(db), AlarmError("time is over")
-    app.carry(lambda: {"tenant": 7}, contextlib.nullcontext)
+@dataclass
+class Person:
+    id: int
+    age: int
+
+
+class ParserError(ValueError, TypeError, IndexError):
+    """Of the kinds that a call may drop or replace."""
+
+
+def test_exception_of_a_parser_at_any_line_of_a_table_changes_no_value():
+    """A call that returns has its right result, and each record keeps its one index entry."""
+    people, struck, raised, ages = kvorum.Table("person", Person, key="id"), {}, [], itertools.count(1)
+    by_age = people.index("age")
 
     def handler(frame):
-        if frame.f_code is json.dumps.__code__:
-            raise alarm
+        is_near = "kvorum_client/tables" in frame.f_code.co_filename
+        if len(raised) == before and is_near and is_new(frame, struck):
+            raised.append(f"{frame.f_code.co_filename}:{frame.f_lineno}")
+            raise ParserError
 
-    with pytest.raises(AlarmError):
-        traced(app.named("mail").enqueue, handler)
+    def put_and_find(person):
+        people.put(db, person)
+        assert list(by_age.items(db, person.age)) == [person], raised[-1:]
+
+    with kvorum.connect("memory:") as db, manual_collections():
+        people.prepare(db)
+        put_and_find(Person(1, 0))
+        keys, before = db.count(), -1
+        while len(raised) > before:
+            before = len(raised)
+            with contextlib.suppress(ValueError, kvorum.KvorumError):
+                traced(partial(put_and_find, Person(1, next(ages))), handler, struck)
+            assert db.count() == keys, raised[-1]
+    assert len(raised) > 100
 
 
 def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(db):
