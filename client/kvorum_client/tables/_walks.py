@@ -171,9 +171,7 @@ class Walk(ABC):
         fields = {"begin_key": begin, "end_key": end, "limit": await self._limit(definition, begin, end)}
         reply = await tr._reader.read("snapshotGetRange", fields | {"with_lifetimes": True})  # noqa: SLF001 - a raw page
         pairs = [(each.key, each.value) for each in reply.key_values]
-        # A cluster that is pinned to an early version tells no lifetimes.
-        expiring = pairs if reply.lifetimes is None else [pairs[each.index] for each in reply.lifetimes]
-        self._expiring = {key for key, _ in expiring}
+        self._expiring = {pairs[each.index][0] for each in reply.lifetimes}
         return pairs, bool(reply.has_more)
 
     async def _with_ttls(self, tr: Transaction, writes: list[Write]) -> list[Write]:

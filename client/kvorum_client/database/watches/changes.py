@@ -38,11 +38,7 @@ class Change[V = Any](NamedTuple):
     expired: bool = False
     """True if the key was deleted because its TTL or its lease ended."""
     cleared: bool = False
-    """
-    True if the keys that begin with ``key`` must be forgotten or read again.
-
-    A subscription begins with such a change. A watch gives one only for a large clear on a node of 0.13.0.
-    """
+    """True if the keys that begin with ``key`` must be forgotten. Only a subscription gives such a change."""
 
 
 def watched_range(space: Subspace, start: Key, prefix: Key) -> tuple[bytes, bytes]:
@@ -188,7 +184,6 @@ class AsyncChanges:
             raise ValueError(msg)
         self._space = space
         self._codec = codec
-        self._start = start
         begin, end = watched_range(space, start, prefix)
         self._source: _WatchedPresent | Watch
         if initial:
@@ -309,15 +304,4 @@ class AsyncChanges:
         return reading
 
     def _change(self, event: Any) -> Change:
-        if event.type == "clear":
-            return Change(self._cleared(event), None, cleared=True)
         return change_of(event, self._space, self._codec)
-
-    def _cleared(self, event: Any) -> Key:
-        """The longest key that every deleted one begins with, as far as the bounds tell; at least what is watched."""
-        stem = event.key[:-1]
-        try:
-            key = self._space.unpack(stem)
-        except ValueError:
-            return self._start
-        return key if (event.key, event.value or None) == self._space.range(key) else self._start

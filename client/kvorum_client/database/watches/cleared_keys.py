@@ -38,7 +38,7 @@ class Listed(NamedTuple):
 
 
 def watch_keys(client: KvorumClient, begin: bytes, end: bytes, from_version: int | None) -> Watch:
-    """A watch whose events each set or delete one key. Only a node of 0.13.0 makes it give a clear."""
+    """A watch whose events each set or delete one key."""
     watch = client.watch(ranges=[WatchRange(begin, end)], from_version=from_version)
     watch.calls.list_clears = functools.partial(list_clears, client.caller, begin, end)
     return watch
@@ -71,16 +71,14 @@ async def list_clears(caller: Caller, begin: bytes, end: bytes, reply: Any, afte
 async def _list(caller: Caller, commit: list[Any], begin: bytes, end: bytes) -> tuple[list[Any], bytes]:
     """One event for each key from ``begin`` on, in the order of the keys; and where they were cut, if they were."""
     clears = [event for event in commit if event.type == "clear"]
-    if (found := await _deleted(caller, clears, begin, end)) is None:
-        return commit, b""
-    keys, rest = found
+    keys, rest = await _deleted(caller, clears, begin, end)
     events = {key: WatchEvent(commit[0].version, "delete", "", key) for key in keys}
     events |= {event.key: event for event in commit if event.type != "clear" and begin <= event.key < (rest or end)}
     return [*map(events.get, sorted(events))], rest
 
 
-async def _deleted(caller: Caller, clears: list[Any], begin: bytes, end: bytes) -> tuple[list[bytes], bytes] | None:
-    """The keys that one commit's clears have deleted, and where they were cut; None if the node cannot tell."""
+async def _deleted(caller: Caller, clears: list[Any], begin: bytes, end: bytes) -> tuple[list[bytes], bytes]:
+    """The keys that one commit's clears have deleted, and where they were cut."""
     keys, size = list[bytes](), 0
     for clear in clears:
         begin, stop = max(begin, clear.key), min(end, clear.value or end)
@@ -90,8 +88,6 @@ async def _deleted(caller: Caller, clears: list[Any], begin: bytes, end: bytes) 
             # Safety: a plain read misses expired keys, whose own deletes will now never come.
             fields = {"begin_key": begin, "end_key": stop, "read_version": clear.version - 1, "with_expired": True}
             page = await caller.call("getKeys", fields)
-            if not page.with_expired:
-                return None
             keys += page.keys
             begin, size = page.next_key if page.has_more else stop, size + sum(map(len, page.keys))
     return keys, b""

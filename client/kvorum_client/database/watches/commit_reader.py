@@ -97,7 +97,7 @@ class CommitReader:
             self._watch.close()
             self._watch = None
 
-    def _start_over(self, reason: object) -> None:
+    def _start_over(self, reason: KvorumError) -> None:
         """A program that blocks its event loop stops the watch too. Smaller pages then bring it back in time."""
         _log.warning("%s starts over: %s", self._name, reason)
         self.hang_up()
@@ -115,8 +115,7 @@ class CommitReader:
             if self._watch is not None:
                 await self._follow(self.position, waits=False)
                 self.hang_up()
-            if self.position is not None:
-                await self._load(self.position, starts_over=False)
+            await self._load(self.position, starts_over=False)
 
     def _add(self, step: Step) -> None:
         self.steps.append(step)
@@ -126,9 +125,6 @@ class CommitReader:
         """The last commit lacks its rest if it lies beyond the version that was reached."""
         for version, grouped in itertools.groupby(events, attrgetter("version")):
             commit = [*grouped]
-            if any(event.type == "clear" for event in commit):
-                self._start_over("a node of 0.13.0 cannot list the keys of a large clear")
-                return
             partly = commit[-1].key + b"\0" if version > reached else b""
             self._add(Step(commit, Position(min(version, reached), point, unloaded, partly)))
 

@@ -116,21 +116,6 @@ async def test_expired_keys_that_a_clear_takes_from_a_backlog_are_deleted(site, 
     assert (copy.pairs, copy.starts) == ({}, 1)
 
 
-@simulated
-async def test_node_that_cannot_list_the_keys_gives_one_event(site, monkeypatch):
-    """A node of 0.13.0 ignores the field. A watch then says so, and a feed starts over."""
-    query = batches.KeysCall._query
-    monkeypatch.setattr(batches.KeysCall, "_query", lambda *given: query(*given)._replace(with_expired=False))
-    db, copy = site.connect("program"), Copy()
-    await fill(db, 6)
-    async with db.watch("k") as changes, copy.feed(db) as feed:
-        await copy.step(feed)
-        await db.clear("k")
-        assert await anext(changes) == kvorum.Change("k", None, cleared=True)
-        await copy.catch_up(db, feed)
-    assert copy.starts == 2
-
-
 async def churn(db, chance, states):
     """Refill and clear keys at random, and note each state."""
 
