@@ -123,13 +123,20 @@ def _is_own(owner: object, kind: type) -> bool:
     """Beside gevent, kvorum's loop acts for a blocking caller. Without a kind, Django only looks for the thread."""
     if isinstance(owner, int):
         return owner == threading.get_ident() or here.runs is not None or kind is object
-    return _works_for(owner, _this_task())
+    if (task := _this_task()) is None:
+        return False
+    return _works_for(owner, task) or any(_works_for(owner, each) for each in _on_the_stack())
+
+
+def _on_the_stack() -> list[asyncio.Task[Any]]:
+    """The tasks that are in a step. An eager task takes its first step inside that of its creator, like a call."""
+    return [each for each in asyncio.all_tasks() if getattr(each.get_coro(), "cr_running", False)]
 
 
 def _works_for(owner: object, task: Any) -> bool:
     """Whether a task is the owner, or is awaited only by tasks that work for the owner."""
-    if task is owner or task is None:
-        return task is owner
+    if task is owner:
+        return True
     for callback, _ in task._callbacks or ():  # noqa: SLF001 - the call graph does not say how a task is awaited
         if isinstance(group := getattr(callback, "__self__", None), asyncio.TaskGroup) and not vars(group)["_exiting"]:
             return False  # the group may be older than the function, and serve others

@@ -352,6 +352,29 @@ async def test_task_that_the_function_waits_for_joins(wait):
         assert [job.arguments[0] for job in await app.queue().ajobs("waiting")] == [[1]]
 
 
+async def test_eager_task_joins_before_anyone_can_wait_for_it():
+    """The task's first step runs inside the call of `gather`: in the function, or in a task that it waits for."""
+    asyncio.get_running_loop().set_task_factory(asyncio.eager_task_factory)
+    async with kvorum.connect_async("memory:") as db:
+        app = kvorum.Tasks(db)
+
+        async def helper(number, depth):
+            await app.named("pay").aenqueue(number)
+            if depth:
+                await asyncio.sleep(0)
+                await asyncio.gather(helper(number, depth - 1))
+
+        @kvorum.transactional
+        async def order(_tr, number):
+            await asyncio.gather(helper(number, 1))
+            return 1 / number
+
+        with pytest.raises(ZeroDivisionError):
+            await order(db, 0)
+        await order(db, 1)
+        assert [job.arguments[0] for job in await app.queue().ajobs("waiting")] == [[1], [1]]
+
+
 @pytest.mark.parametrize("start", ["plain", "older group", "joined function", "also awaited by another"])
 async def test_shared_task_puts_no_job_into_the_transaction_that_started_it(start):
     """The shared task is refused while the function runs, unless it calls a joined function."""
