@@ -26,7 +26,7 @@ def is_consumable(kind: type) -> bool:
 def for_this_run(client: Any, given: Any, name: str) -> Any:
     """Return what a run of the transaction ``client`` gets for an argument. Raises if earlier runs have used it up."""
     kind: type = type(given)
-    if not is_consumable(kind) or callable(given) or (kept := getattr(client, "kept", None)) is None:
+    if not is_consumable(kind) or callable(given) or name == "self" or (kept := getattr(client, "kept", None)) is None:
         return given
     if not hasattr(kind, "__next__") and not hasattr(kind, "__anext__"):  # a file's wrapper, such as an upload
         inside = getattr(given, "__dict__", {})

@@ -91,6 +91,27 @@ def test_iterator_that_begins_anew_for_each_loop(db):
     assert db.get("loaded") == [LINES, LINES]
 
 
+def test_method_of_an_iterator_runs_again_on_its_own_object(db):
+    """The iterator gets its items from a transaction, which calls another of its methods."""
+
+    class Tickets:
+        def __next__(self):
+            return self.take(db)
+
+        def key(self):
+            return "ticket"
+
+        @kvorum.transactional
+        def take(self, tr):
+            if (number := tr.get(self.key())) is None:
+                db.set("ticket", 7)
+            tr.increment("ticket")
+            return number, self is tickets
+
+    tickets = Tickets()
+    assert next(tickets) == (7, True)
+
+
 def test_what_no_stand_in_can_replace_serves_one_run(db):
     """An iterator that can look ahead, and a member of an archive that cannot seek."""
 
