@@ -24,7 +24,6 @@ from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.engines import ENGINES
 from kvorum.core.operations import CONSISTENCY_ALIASES, Consistency
 from kvorum_idl.endpoints import DEFAULT_PORT, split_endpoint
-from kvorum_idl.text import BOOLEANS
 
 if TYPE_CHECKING:
     # Type checkers cannot read the registries.
@@ -52,12 +51,6 @@ _LOG_LEVELS = {"trace": "debug", "warn": "warning", "fatal": "error", "critical"
 
 def _log_level(value: object) -> object:
     return _LOG_LEVELS.get(value.lower(), value.lower()) if isinstance(value, str) else value
-
-
-def _callers(value: object) -> object:
-    """Accept true and false, the values of earlier releases."""
-    word = str(value).lower()
-    return ("local" if BOOLEANS[word] else "nobody") if word in BOOLEANS else word
 
 
 def _hosts(value: object) -> object:
@@ -174,7 +167,7 @@ class Http(Section):
 
     enabled: bool | None = None
     port: Port | None = None
-    admin: Annotated[Literal["local", "anyone", "nobody"], BeforeValidator(_callers)] = "local"
+    admin: Annotated[Literal["local", "anyone", "nobody"], BeforeValidator(_lower)] = "local"
     """Who may change members, move the leader, cut the log and take snapshots. Anybody may read status and metrics."""
     queue_metrics_max: Annotated[int, Field(ge=0, le=2000)] = 200
     """Queues that have metrics, and as many schedules. 0: the node does not look for any."""
