@@ -39,6 +39,19 @@ async def store(db, group, mebibytes):
             await asyncio.sleep(0.1)
 
 
+async def store_large(cluster, db, pairs):
+    """Node 0 refuses so large a commit when it leads, and any election can make it lead. No other leader may refuse."""
+    small, roomy, _ = cluster.nodes
+    while True:
+        said = len(small.text)
+        await eventually(lambda: ask(roomy, "leader/move", node_id=1), "node 1 leads")
+        try:
+            return await db.set_many(pairs)
+        except kvorum.QuotaExceededError:
+            if '"role": "leader"' not in small.text[said:]:
+                raise
+
+
 async def has_rejoined(cluster):
     node = cluster.nodes[0]
     await says(node, DISCARDS)
@@ -69,11 +82,11 @@ async def test_node_that_has_filled_its_volume_rejoins_after_deletes(cluster):
 @pytest.mark.extended
 async def test_node_that_is_killed_with_less_room_than_a_commit_rejoins(cluster):
     """A commit takes about as much as the headroom, so the node falls silent with much of the headroom free."""
-    await ask(await cluster.serve(), "leader/move", node_id=1)
+    await cluster.serve()
     node = cluster.nodes[0]
     async with connect(cluster) as db:
         for number in range(7):
-            await db.set_many({("large", number, half): random.randbytes(3_500_000) for half in range(2)})
+            await store_large(cluster, db, {("large", number, half): random.randbytes(3_500_000) for half in range(2)})
         await says(node, "the disk of this node is full")
         node.kill()
         node.start()
