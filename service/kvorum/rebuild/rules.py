@@ -82,8 +82,8 @@ def flaw_of_comparison(groups: Groups, source: NodeId, awaited: Collection[NodeI
     unread = sorted(set(awaited).difference(agreeing))
     if unread and (source in unread or len(agreeing) < quorum):
         return (
-            f"node {unread[0]} has not confirmed the leader's data: it is down, lags, or runs an earlier release. "
-            "Start or upgrade that node. To do without it, run kvorum member rebuild"
+            f"node {unread[0]} has not confirmed the leader's data: it is down or lags. "
+            "Start that node. To do without it, run kvorum member rebuild"
         )
     return None
 
@@ -121,7 +121,7 @@ def flaw_of_discard(
 def _flaw_of_agreement(groups: Groups | None, holders: set[NodeId], quorum: int) -> str | None:
     if groups is None or any(len(holders.intersection(group)) >= quorum for group in groups):
         return None
-    return "no majority has read all its data and found it equal: nodes differ, or run an earlier release"
+    return "no majority has read all its data and found it equal: nodes differ, or did not answer"
 
 
 def _holds(voter: Report, last_index: Index) -> bool:

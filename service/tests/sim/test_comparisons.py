@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from kvorum.integrity import hashing
-from kvorum.integrity.comparison import REQUEST
 from kvorum.rebuild.report import REPORT_REQUEST, Phase
 from kvorum_sim.streams import IDLE_S
 from kvorum_sim.world import World
@@ -35,15 +34,11 @@ def test_rebuild_does_not_copy_a_leader_that_differs():
     play(story, rebuild_damaged=True, scan_interval_s=DAY_S)
 
 
-@pytest.mark.parametrize("is_down", [True, False], ids=["down", "earlier release"])
-def test_node_waits_for_a_voter_that_gives_no_hash(is_down):
+def test_node_waits_for_a_voter_that_gives_no_hash():
     """An operator can do without that voter."""
 
     async def story(stage):
-        if is_down:
-            stage.world.crash(stage.other.node_id)
-        else:
-            del stage.other.cluster.peers.streams[REQUEST]
+        stage.world.crash(stage.other.node_id)
         corrupt(stage.node)
         await is_refused(stage, f"node {stage.other.node_id} has not confirmed")
         await stage.begin()
