@@ -28,10 +28,14 @@ _FORMATS: Final = {2: "?", 4: "d", 8: "i", 10: "q", _STRING: "I", _BINARY: "I", 
 
 
 class Reader(Protocol):
-    """A function that decodes one message of the usual form, and returns None for anything else."""
+    """A fast decoder for the Thrift messages of one method. It leaves an unusual message to the general decoder."""
 
     def __call__(self, data: bytes, at: int, items_max: int = 1, /) -> tuple[int, bytes, Any] | None:
-        """Where the message at ``data[at]`` ends, its raw sequence id and its content; no list may have more items."""
+        """
+        Decode the message at ``data[at]``, and return its end, its raw sequence id and its content.
+
+        Returns None for an unusual message, such as one with a list of more than ``items_max`` items.
+        """
         ...
 
 

@@ -117,7 +117,7 @@ class ReadAhead:
         self.keeps_place = True
         """False if only a read sends a call."""
         self.room = 1
-        """It holds so many times `HELD_EVENTS` and `HELD_BYTES`."""
+        """The factor on `HELD_EVENTS` and `HELD_BYTES`, which limit what this watch holds for its next read."""
         self._held: list[Any] = []
         """The events that follow the backlog. Unlike the backlog, they are not handed out after `close`."""
         self._held_bytes = 0

@@ -38,11 +38,11 @@ class WatchConnection(Connection):
         self.endpoint = endpoint
         self.look_s = math.inf
         self._replies: dict[int, asyncio.Future[Any]] = {}
-        """Of the shared calls that the node has yet to answer, by their sequence numbers."""
+        """The future reply of each shared call that the node has yet to answer, by the call's sequence number."""
         self._awaited: dict[asyncio.Future[Any], int] = {}
-        """The `watch_id` of each of them for which a watch waits."""
+        """The `watch_id` of each future reply for which a watch waits."""
         self._abandoned: dict[asyncio.Future[Any], int] = {}
-        """That of the others. A new call takes such an id, and so ends the abandoned call without a request."""
+        """The `watch_id` of each reply that nobody awaits. A new call takes it, which ends the abandoned call."""
         self._used_at = self._loop.time()
         """When watches began to wait here."""
         self._patience_s = IDLE_S

@@ -41,7 +41,7 @@ _CLIENT: Final = 200
 
 
 class Callers:
-    """See the module text."""
+    """Simulated clients that call one unsound node, and record its answers in the world's history."""
 
     def __init__(self, world: World, node_id: NodeId, lost: bytes) -> None:
         assert world.clients is not None, "a world with an edge"

@@ -85,7 +85,7 @@ class Feed:
 
     @property
     def caller(self) -> Caller:
-        """That of this process."""
+        """The caller that sends the feed's requests. After a fork, the child gets its own."""
         return self._client.caller
 
     @property

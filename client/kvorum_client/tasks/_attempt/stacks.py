@@ -21,7 +21,7 @@ def of_exception(problem: BaseException) -> Stack:
 
 
 def of_dump(dump: bytes) -> Stack:
-    """By the output of `faulthandler`: the thread that ran a task, or else the one that got the signal."""
+    """Return the stack in a dump of `faulthandler`: of the thread that ran a task, else of the signalled one."""
     threads = []
     for text in dump.decode("unicode_escape", "replace").split("\n\n"):
         found = re.findall(r'(?m)^  File "(.*)", line (\d+) in (.*)$', text)
