@@ -64,7 +64,7 @@ class Lookup:
 
     def _converted(self, cls: Any, value: object) -> object:
         validator, name = self._shape.outline.alone(cls, self._name)[0], self._name
-        return self._of_one(lambda held: validator.validate_python({name: held}, strict=False)[name], value)
+        return self._of_one(lambda held: validator.validate_python({name: held}, strict=False)[1][name], value)
 
     def _of_one(self, call: Callable[[object], Any], value: object) -> object:
         """What a call for the whole field makes of one value, which may be an item of a list."""

@@ -98,13 +98,14 @@ class Outline:
         return _agreed(each for name, inside in self._columns.items() for each in self._defaults(inside, f"{name}."))
 
     def alone(self, cls: Any, name: str) -> tuple[SchemaValidator, SchemaSerializer]:
-        """What reads and writes ``{name: value}`` as a field does. The field's code sees no other, so it may raise."""
+        """What reads and writes ``{name: value}`` as a field does. Its code gets no ``info.data``, so it may raise."""
         if (cls, name) not in self._alone:
             node = self._nodes.get(cls, {})
             field, config = self._fields(node).get(name, {"schema": core_schema.any_schema()}), node.get("config")
             one = core_schema.typed_dict_schema({name: core_schema.typed_dict_field(field["schema"])}, config=config)
-            schema = core_schema.definitions_schema(one, [*self._definitions.values()])
-            self._alone[cls, name] = SchemaValidator(schema, config), SchemaSerializer(schema, config)
+            given = core_schema.arguments_schema([core_schema.arguments_parameter(name, field["schema"])])
+            read, write = (core_schema.definitions_schema(each, [*self._definitions.values()]) for each in (given, one))
+            self._alone[cls, name] = SchemaValidator(read, config), SchemaSerializer(write, config)
         return self._alone[cls, name]
 
     def written(self, cls: Any, name: str, value: Any) -> Any:
@@ -118,7 +119,7 @@ class Outline:
     def read_back(self, cls: Any, name: str, value: Any) -> Any:
         """What a field reads from the JSON of a value, if that is equal. Otherwise `ABSENT`."""
         try:
-            read = validated(self.alone(cls, name)[0], to_text({name: self.written(cls, name, value)}))[name]
+            read = validated(self.alone(cls, name)[0], to_text({name: self.written(cls, name, value)}))[1][name]
         except Exception as error:  # noqa: BLE001 - code that misses the other fields raises no ValueError
             pass_on(error)
             return ABSENT if value is None or isinstance(error, ValueError) else value
@@ -126,7 +127,7 @@ class Outline:
 
     def indexed(self, cls: Any, name: str, value: Any) -> Any:
         """What an index takes for a value. A default that is left out counts as its field converts it, or as None."""
-        if value is None or first_change(self._default(cls, name), value) or fields_of(value.__class__):
+        if value is None or first_change(self.default(cls, name), value) or fields_of(value.__class__):
             return value
         if (read := self.read_back(cls, name, value)) is not ABSENT:
             return read
@@ -154,9 +155,9 @@ class Outline:
         fields = fields_of(cls)
         stored = {name: field for name, field in fields.items() if not field.exclude and field.init is not False}
         aliases = {name: [each for each in _aliases(field) if each not in fields] for name, field in stored.items()}
-        return Model({name: self._default(cls, name) for name in stored}, aliases, set())
+        return Model({name: self.default(cls, name) for name in stored}, aliases, set())
 
-    def _default(self, cls: Any, name: str) -> Any:
+    def default(self, cls: Any, name: str) -> Any:
         """A constant default as a read gives it."""
         default = default_of(field := fields_of(cls)[name])
         is_validated = field.validate_default or _config(self._nodes.get(cls, {})).get("validate_default")
@@ -164,7 +165,7 @@ class Outline:
 
     def _converted(self, cls: Any, name: str, value: Any) -> Any:
         try:
-            return self.alone(cls, name)[0].validate_python({name: value}, strict=False)[name]
+            return self.alone(cls, name)[0].validate_python({name: value}, strict=False)[1][name]
         except Exception as error:  # noqa: BLE001 - a validator may raise anything without its record
             pass_on(error)
             return value

@@ -26,7 +26,7 @@ import pydantic
 from kvorum_client.tables._order import FROM_TEXT, KIND_NAMES, kind_of
 from kvorum_client.tables._rows import ABSENT, ITEMS, names_of
 from kvorum_client.tables._sort_keys import sort_keys
-from kvorum_client.tables._values import default_of, fields_of, is_model
+from kvorum_client.tables._values import fields_of, is_model
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -111,7 +111,7 @@ class Paths:
             name = names_of(step.path)[-1]
             if is_model(field.default_factory):
                 yield step.path, {}, {}
-            elif (default := default_of(field)) is not ABSENT:
+            elif (default := outline.default(cls, name)) is not ABSENT:
                 written = outline.written(cls, name, default := outline.indexed(cls, name, default))
                 if written not in (None, []) and outline.read_back(cls, name, default) is not ABSENT:
                     yield step.path, written, dict(sort_keys(outline, default, written, step.path))

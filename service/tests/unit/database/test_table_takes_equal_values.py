@@ -376,3 +376,44 @@ def test_error_for_a_table_class_of_sqlmodel_names_the_way_out(store):
     table.prepare(store)
     with pytest.raises(TypeError, match=r"record 1 .* 'at' .* use a class without table=True"):
         table.put(store, Hero(id=1, at=NOON))
+
+
+class Price(pydantic.BaseModel):
+    """Its validator refuses the default if it sees no amount."""
+
+    id: int
+    amount: int | None = None
+    currency: str | None = "EUR"
+
+    @pydantic.field_validator("currency")
+    @classmethod
+    def _has_amount(cls, currency, info):
+        assert currency is None or info.data.get("amount")
+        return currency
+
+
+def test_a_validator_that_needs_other_fields_does_not_turn_a_lookup_of_the_default_into_one_of_none(kvorum_db):
+    """Without its record, the validator can't tell whether the field reads its default."""
+    prices = kvorum.Table("price", Price, key="id")
+    by_currency = prices.index("currency")
+    prices.prepare(kvorum_db)
+    prices.put_many(kvorum_db, [Price(id=1, amount=5), Price(id=2, currency=None)])
+
+    assert by_currency.page(kvorum_db, "EUR").items == [Price(id=1, amount=5)]
+
+
+class Painted(pydantic.BaseModel, use_enum_values=True, validate_default=True):
+    id: int
+    color: Color = Color.RED
+
+
+def test_an_index_on_a_new_field_takes_a_validated_default_as_a_read_gives_it(kvorum_db):
+    """The class reads the value of the enum, and not the member that it declares."""
+    before = make_class(is_pydantic=False, fields={"id": (int, REQUIRED)})
+    older, newer = kvorum.Table("thing", before, key="id"), kvorum.Table("thing", Painted, key="id")
+    by_color = newer.index("color")
+    older.prepare(kvorum_db)
+    older.put(kvorum_db, before(id=1))
+    newer.prepare(kvorum_db)
+
+    assert by_color.page(kvorum_db, "red").items == [Painted(id=1)]
