@@ -41,6 +41,8 @@ HOST: Final = "127.0.0.1"
 SOCKETS: Final = Path("/proc/net/tcp")
 """Linux lists there who owns each connection."""
 TIMEOUT_S: Final = 4.0
+TAKEOVER_S: Final = 14.0
+"""The timeout on a directory, whose next owner may have to start first. With `api.TURN_S`, a page still waits."""
 RIGHTS_S: Final = 60.0
 """How long it is known whether the URL's user may write. Each refusal is a line in a node's audit log."""
 
@@ -52,7 +54,8 @@ class LocalSource:
     has_login = False
 
     def __init__(self, address: Address) -> None:
-        self._address = replace(address, values="bytes", timeout_s=min(address.timeout_s, TIMEOUT_S), max_age_s=None)
+        timeout_s = min(address.timeout_s, TIMEOUT_S if address.endpoints else TAKEOVER_S)
+        self._address = replace(address, values="bytes", timeout_s=timeout_s, max_age_s=None)
         self._client = open_database(self._address).client
         self._guard = None if address.tls else TunnelGuard(address.endpoints)
         self.cbor: Codec | None = None
