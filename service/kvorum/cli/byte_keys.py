@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import Any, Final
 
+from kvorum.admin.table_guard import Span
 from kvorum.cli.output import note, print_json, usage_error, write_bytes
 from kvorum.cli.table_keys import must_leave_tables_whole
 from kvorum.cli.target import Target
@@ -42,6 +43,7 @@ class Keys:
     """How a command reads, stores and shows keys and values. The other notations override what they do otherwise."""
 
     WHAT_TO_DELETE = "give one of KEY, --prefix PREFIX and --range BEGIN END"
+    NO_SUCH_KEY = "no such key; keys of Python programs need --url"
     NO_KEY_HAD_PREFIX = "no key had this prefix; keys of Python programs need --url"
 
     def __init__(self, target: Target, family: str | None = None, encoding: Encoding = Encoding.TEXT) -> None:
@@ -133,7 +135,7 @@ class Keys:
             exact = self._encoding is Encoding.TEXT and not self._escapes
             write_bytes(shown if exact or shown.endswith(b"\n") else shown + b"\n")
         else:
-            note("no such key; keys of Python programs need --url")
+            note(self.NO_SUCH_KEY)
 
     def acknowledge(self, key: Any) -> None:
         """Say that a key was written or deleted."""
@@ -151,20 +153,19 @@ class Keys:
             async with client.transaction() as transaction:
                 transaction.clear_range(begin, end, family=self.family)
             if prefix is not None and end is not None:
-                await self._say_if_empty(client, (begin, end), transaction)
+                await self.say_if_empty(client, (begin, end), transaction, self.NO_KEY_HAD_PREFIX)
         if self.target.json:
             print_json(self._object(begin=begin, end=end) | {"ok": True})
         else:
             extent = b"on" if end is None else b"up to " + self._shown(end)
             write_bytes(b"OK: deleted every key from " + self._shown(begin) + b" " + extent + b"\n")
 
-    async def _say_if_empty(self, client: KvorumClient, span: tuple[bytes, bytes], cleared: Transaction) -> None:
-        """Look at the version before the commit. Errors are ignored: the delete is done, and needs no right to read."""
-        assert cleared.committed_version is not None
+    async def say_if_empty(self, client: KvorumClient, span: Span, deleted: Transaction, text: str) -> None:
+        """Say if a delete has found nothing. Errors are ignored: the delete is done, and needs no right to read."""
+        version = deleted.committed_version
         with suppress(KvorumError):
-            found, has_more = await Inspector(client, self.family).keys(*span, cleared.committed_version - 1, 1)
-            if not found and not has_more:
-                note(self.NO_KEY_HAD_PREFIX)
+            if version is None or not any(await Inspector(client, self.family).keys(*span, version - 1, 1)):
+                note(text)
 
     async def changes(self, prefix: str, from_version: int | None) -> AsyncGenerator[bytes]:
         """A line for each change."""

@@ -176,7 +176,7 @@ async def delete(
     """
     Delete a key or a range of keys.
 
-    A range of any size is deleted atomically. A missing key is not an error.
+    A range of any size is deleted atomically. A missing key is not an error, but gets a note on standard error.
 
     A record of a table is deleted with its index entries. Any other part of a table is refused.
     """
@@ -188,8 +188,9 @@ async def delete(
         return
     wanted = keys.read(key)
     async with keys.open() as client:
-        await delete_key(client, keys.pack(wanted), keys.family)
+        deleted = await delete_key(client, keys.pack(wanted), keys.family)
         keys.acknowledge(wanted)
+        await keys.say_if_empty(client, alone(keys.pack(wanted)), deleted, f"nothing was deleted: {keys.NO_SUCH_KEY}")
 
 
 @command("range", _KEYS)

@@ -49,6 +49,7 @@ class ProgramKeys(Keys):
     """Keys are tuples below the path of the URL. Values are decoded one by one, so that a bad one ends no list."""
 
     WHAT_TO_DELETE = "with --url, give KEY or --prefix START or --text-prefix TEXT"
+    NO_SUCH_KEY = "no such key"
     NO_KEY_HAD_PREFIX = (
         "no key had this prefix; check the URL's path. --prefix cart finds ('cart', 1), and --text-prefix user: finds "
         "'user:1'"
@@ -180,7 +181,7 @@ class ProgramKeys(Keys):
         elif value is not None:
             write_bytes(self._shown_value(fields) + (b"\n" if self._ends_line else b""))
         else:
-            note("no such key")
+            note(self.NO_SUCH_KEY)
 
     async def clear(self, prefix: str | None, span: tuple[str, str] | None, *, is_text: bool = False) -> None:
         if prefix is None:
@@ -195,7 +196,7 @@ class ProgramKeys(Keys):
             await must_leave_tables_whole(client, bounds, None)
             transaction = await client.run(cleared)
             self.acknowledge(self.read(prefix))
-            await self._say_if_empty(client, bounds, transaction)
+            await self.say_if_empty(client, bounds, transaction, self.NO_KEY_HAD_PREFIX)
 
     async def changes(self, prefix: str, from_version: int | None) -> AsyncGenerator[bytes]:
         start = self.read(prefix) if prefix else ()
@@ -205,7 +206,7 @@ class ProgramKeys(Keys):
                 yield self._change(change, changes.version)
 
     def _change(self, change: Change, version: int | None) -> bytes:
-        kind = "clear" if change.cleared else "delete" if change.value is None else "set"
+        kind = "delete" if change.value is None else "set"
         value = self.decode(change.key, change.value) if kind == "set" else {}
         if self.target.json:
             line = {"version": version, "type": kind} | self.document(change.key, **value)

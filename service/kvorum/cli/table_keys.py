@@ -20,17 +20,18 @@ async def must_leave_tables_whole(client: KvorumClient, span: Span, family: str 
         raise _refusal(table)
 
 
-async def delete_key(client: KvorumClient, key: bytes, family: str | None) -> None:
-    """Delete a key. A table's record takes its index entries with it."""
+async def delete_key(client: KvorumClient, key: bytes, family: str | None) -> Transaction:
+    """Delete a key, and return the transaction that did. A table's record takes its index entries with it."""
     if (table := await table_cut_by(client, alone(key), family)) is None:
-        await client.delete(key, family=family)
-    elif key.startswith(records := table + pack(("record",))) and key != records:
-        await client.run(lambda tr: _delete_record(tr, table, key.removeprefix(records)))
-    else:
-        raise _refusal(table)
+        async with client.transaction() as transaction:
+            transaction.delete(key, family=family)
+        return transaction
+    if key.startswith(records := table + pack(("record",))) and key != records:
+        return await client.run(lambda tr: _delete_record(tr, table, key.removeprefix(records)))
+    raise _refusal(table)
 
 
-async def _delete_record(tr: Transaction, table: bytes, key: bytes) -> None:
+async def _delete_record(tr: Transaction, table: bytes, key: bytes) -> Transaction:
     """The stored definition names all indexes, so this needs no class."""
     from kvorum_client.tables._rows import Row
     from kvorum_client.tables._stored import Place
@@ -41,6 +42,7 @@ async def _delete_record(tr: Transaction, table: bytes, key: bytes) -> None:
         *path, name = unpack(table)
         place = Place(Subspace(tuple(path)), str(name), json.loads(defined)["key"], lambda _: None)
         await write(tr, place, place.defined(defined).indexes.values(), [Write(key, Row.decode(stored), None)], {})
+    return tr
 
 
 def _refusal(table: bytes) -> KvorumError:

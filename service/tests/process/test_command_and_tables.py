@@ -98,6 +98,16 @@ def test_record_is_deleted_with_its_entries(db, run, key):
     assert (orders.page(db).items, by_number.count(db), by_customer.count(db)) == (ORDERS[1:], 1, 1)
 
 
+@pytest.mark.parametrize("key", [("('order', 'record', 1)",), ("note",), ("--hex", raw("note"))], ids=" ".join)
+@pytest.mark.parametrize("output", ["text", "json"])
+def test_delete_says_if_there_was_no_such_key(db, run, key, output):
+    """Only on standard error, so a script sees no difference."""
+    db.set("note", 1)
+    first, again = (run("delete", *key, "-o", output) for _ in range(2))
+    assert (first.stderr, again.exit_code, again.stdout) == ("", 0, first.stdout)
+    assert "nothing was deleted: no such key" in again.stderr
+
+
 @pytest.mark.parametrize("stored", [b"\xff", b"[]", b'{"id":1,"number":"A-1","customer":"ana"}'])
 def test_damaged_record_is_deleted(db, run, stored):
     """A plain write has replaced it."""
@@ -156,7 +166,8 @@ def test_record_with_two_key_fields_is_read_and_deleted(db, run):
     assert [each["value"]["number"] for each in listed] == ["A-1", "A-2"]
     for words in (("set", key, "{}"), ("set", of_ana, "{}"), ("delete", "--prefix", of_ana)):
         assert "table 'tenant'" in run(*words).stderr
-    assert (run("delete", of_ana).exit_code, tenants.page(db).items) == (0, OF_TENANTS)
+    half = run("delete", of_ana)
+    assert (half.exit_code, "no such key" in half.stderr, tenants.page(db).items) == (0, True, OF_TENANTS)
 
     assert [run("delete", each).exit_code for each in (key, "('tenant', 'record', 'record', 1)")] == [0, 0]
 
