@@ -110,12 +110,17 @@ export function loaded(found, draw) {
     data ? h("div.stack", { class: error && "stale" }, draw(data)) : !error && h("p.muted.loading", "Loading… ", outage?.text, why));
 }
 
-/** Links to the first page and the next; the browser's history has the ones between. */
-export const pager = (view, fields, next, text = "Next page") =>
-  (fields.from || next) && h("div.pager",
+/** By the address of a page, that of the page before it. A list is read only forwards, so a bookmarked page has none. */
+const pageBefore = new Map();
+
+/** Leads to the first page, the one before, and the next. */
+export function pager(view, fields, next, text = "Next page") {
+  const [before, href] = [pageBefore.get(location.hash), link(view, { ...fields, from: next })];
+  return (fields.from || next) && h("div.pager",
     fields.from && h("a.button", { href: link(view, { ...fields, from: null }) }, "First page"),
-    fields.from && button("Back", () => history.back()),
-    next && h("a.button", { href: link(view, { ...fields, from: next }) }, text));
+    before && button("Back", () => visit(before)),
+    next && h("a.button", { href, onclick: () => void pageBefore.set(href, location.hash) }, text));
+}
 
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
 

@@ -62,6 +62,9 @@ def test_pages_and_search_reach_every_key(ops, root):
     expect(ops.value).to_contain_text("user 97")
     ops.page.go_back()
     expect(ops.row("user 97")).to_be_in_viewport()
+    ops.page.reload()  # as from a bookmark: the page before is not known, so Back would lead anywhere
+    expect(ops.page.get_by_role("link", name="First page")).to_be_visible()
+    expect(ops.button("Back")).to_have_count(0)
 
     ops.follow("paged")
     expect(ops.rows).to_have_count(2)
