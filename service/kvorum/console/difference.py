@@ -1,37 +1,89 @@
-"""What differs between two values of a key, in a few short lines. It compares texts, so no number is rounded."""
+"""What a write has changed in a key's value: a line for each field or item of JSON, or for each line of a text."""
 
 from __future__ import annotations
 
-import re
-from collections import Counter
-from itertools import islice
-from os.path import commonprefix
-from typing import Final
+import json
+from difflib import SequenceMatcher
+from itertools import islice, takewhile
+from operator import eq
+from typing import TYPE_CHECKING, Any, Final
 
-FIELDS_MAX: Final = 4
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterator, Sequence
+
+CHANGES_MAX: Final = 20
 CHARACTERS_MAX: Final = 60
-"""Of a field, from shortly before its first difference."""
+"""Of a value in a line."""
 SHORT: Final = 24
-"""Of a value that is shown whole, and of what stands before a difference."""
+"""A text or a number of this length is shown whole, and not as a change."""
+ITEMS_MAX: Final = 1000
+"""From a list's first change to its last. Matching more items would take too long."""
 
-_FIELD: Final = re.compile(r'(?:"(?:[^"\\\n]|\\.)*+"?|[^,{}\[\]\n])++')
-"""A field or an item of JSON, or a line of a text."""
-
-
-def _excerpt(field: str, other: str) -> str:
-    same = len(commonprefix([field, other]))  # noqa: RUF071 - these are no paths
-    if same > 2 * SHORT and len(field) > CHARACTERS_MAX:
-        field = f"{field[: SHORT // 2]}…{field[same - SHORT // 2 :]}"
-    return field.strip()[:CHARACTERS_MAX] + "…" * (len(field.strip()) > CHARACTERS_MAX)
+_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), sort_keys=True).encode
 
 
-def difference(text: str, other: str) -> str:
-    """The fields of a text that another one lacks, or else those that it lacks itself; empty for a short text."""
-    mine, theirs = _FIELD.findall(text), _FIELD.findall(other)
-    if len(mine) == len(theirs):
-        lines = (_excerpt(field, was) for field, was in zip(mine, theirs, strict=True) if field != was)
-    else:
-        added, removed = Counter(mine) - Counter(theirs), Counter(theirs) - Counter(mine)
-        lines = (("" if added else "without ") + _excerpt(field, "") for field in added or removed)
-    first = [*islice(lines, FIELDS_MAX + 1)] if len(text) > SHORT else []
-    return "\n".join(first[:FIELDS_MAX] + ["…"] * (len(first) > FIELDS_MAX))
+def difference(old: str, new: str) -> str:
+    """The changes from one value to the next, each with its path. Empty if the new value tells more."""
+    if len(new) <= SHORT and not new.startswith(("{", "[")):
+        return ""
+    try:
+        try:
+            changes = _changes("", json.loads(old), json.loads(new))
+        except ValueError:
+            changes = _of_items("", old.split("\n"), new.split("\n"), lambda place: f"line {place + 1}")
+        lines = [line.removeprefix(": ") for line in islice(changes, CHANGES_MAX + 1)]
+    except RecursionError:
+        return ""
+    return "\n".join(lines[:CHANGES_MAX] + ["and more"] * (len(lines) > CHANGES_MAX))
+
+
+def _changes(path: str, old: Any, new: Any) -> Iterator[str]:
+    if isinstance(old, dict) and isinstance(new, dict):
+        for name in old | new:
+            below = f"{path}.{name}".removeprefix(".") if name.isidentifier() else f"{path}[{_excerpt(name)}]"
+            if name not in new:
+                yield f"{below}: removed {_excerpt(old[name])}"
+            elif name not in old:
+                yield f"{below}: added {_excerpt(new[name])}"
+            else:
+                yield from _changes(below, old[name], new[name])
+    elif isinstance(old, list) and isinstance(new, list):
+        yield from _of_items(path, old, new, lambda place: f"{path}[{place}]")
+    elif _json(old) != _json(new):
+        yield _replaced(path, old, new)
+
+
+def _of_items(path: str, old: list[Any], new: list[Any], path_of: Callable[[int], str]) -> Iterator[str]:
+    """The changes of a list. An item that has only moved up or down, behind another change, is none."""
+    was, now = [*map(_json, old)], [*map(_json, new)]
+    start = _shared(was, now)
+    end = _shared(was[start:][::-1], now[start:][::-1])
+    was, now = was[start : len(was) - end], now[start : len(now) - end]
+    if len(was) * len(now) > ITEMS_MAX**2:
+        yield _replaced(path, old, new)
+        return
+    for _, *bounds in SequenceMatcher(None, was, now).get_opcodes():
+        places = [start + bound for bound in bounds]
+        gone, come = range(*places[:2]), range(*places[2:])
+        if len(gone) == len(come):
+            for before, after in zip(gone, come, strict=True):
+                yield from _changes(path_of(after), old[before], new[after])
+        else:
+            yield from (f"{path_of(place)}: removed {_excerpt(old[place])}" for place in gone)
+            yield from (f"{path_of(place)}: added {_excerpt(new[place])}" for place in come)
+
+
+def _shared(one: Sequence[str], other: Sequence[str]) -> int:
+    """The length of the common beginning of two texts or lists."""
+    return sum(takewhile(bool, map(eq, one, other)))
+
+
+def _replaced(path: str, old: Any, new: Any) -> str:
+    same = _shared(_json(old), _json(new))
+    start = same - SHORT // 2 if same > CHARACTERS_MAX - SHORT // 2 else 0
+    return f"{path}: {_excerpt(old, start)} → {_excerpt(new, start)}"
+
+
+def _excerpt(value: Any, start: int = 0) -> str:
+    text = _json(value)[start:]
+    return "…" * (start > 0) + text[:CHARACTERS_MAX] + "…" * (len(text) > CHARACTERS_MAX)

@@ -34,7 +34,7 @@ def _event(question: Question, event: Any) -> dict[str, Any]:
     return {
         "version": event.version,
         "type": kind,
-        **(values.preview(event.value, question.cbor) if kind == "set" else {}),
+        **(values.preview(event.value, question.cbor, event.key) if kind == "set" else {}),
     }
 
 
@@ -73,7 +73,7 @@ async def stored_at(question: Question) -> bytes:
 
 async def earlier_value(question: Question) -> dict[str, Any]:
     """The same for the page."""
-    return values.shown(await stored_at(question), question.cbor)
+    return values.shown(await stored_at(question), question.cbor, question.key())
 
 
 async def earlier_values(question: Question) -> dict[str, Any]:
@@ -107,12 +107,12 @@ async def earlier_values(question: Question) -> dict[str, Any]:
 
 
 def _compare(question: Question, events: list[dict[str, Any]]) -> None:
-    """In place of its bytes, a value gets what it has changed, and what the value before it had there."""
-    seen = [(event, values.shown(value, question.cbor)) for event in events if (value := event.pop("value", None))]
+    """In place of its bytes, a value gets what it has changed."""
+    seen = [(event, values.shown(event.pop("value"), question.cbor, question.key())) for event in events]
     for (_, old), (event, new) in pairwise(seen):
         was, now = (each["forms"][each["form"]] for each in (old, new))
-        if old["form"] == new["form"]:
-            event.update(differs=difference(now, was), was=difference(was, now))
+        if old["size"] and old["form"] == new["form"]:  # after a delete, all is new
+            event["differs"] = difference(was, now)
 
 
 def _beginning(value: bytes | None) -> dict[str, bytes]:
@@ -124,7 +124,8 @@ async def _since(question: Question, key: bytes, start: int, until: int) -> list
     found: deque[dict[str, Any]] = deque(maxlen=VALUES_MAX + 1)
     before = await question.inspector.value(key, start)
     if before is not None:
-        found.append({"version": start, "type": "before", **values.preview(before, question.cbor)} | _beginning(before))
+        preview = values.preview(before, question.cbor, key)
+        found.append({"version": start, "type": "before"} | preview | _beginning(before))
     while start < until:
         reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
         for event in reply.events:

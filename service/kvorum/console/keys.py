@@ -41,7 +41,10 @@ async def rows(question: Question, paths: Sequence[list[dict[str, Any]]]) -> lis
     keys = [path[-1]["key"] for path in paths if "key" in path[-1]]
     described = zip(keys, await question.inspector.describe([*map(bytes.fromhex, keys)]), strict=False)
     present = {key: found for key, found in described if found.found}
-    details = {key: values.preview(found.value, question.cbor) | lifetime(found) for key, found in present.items()}
+    details = {
+        key: values.preview(found.value, question.cbor, bytes.fromhex(key)) | lifetime(found)
+        for key, found in present.items()
+    }
     ids = [path[-1].get("key", path[-1].get("folder", "")) for path in paths]
     marks = await table_marks.of_rows(question, ids, present)
     return [
@@ -80,8 +83,9 @@ async def key(question: Question) -> dict[str, Any]:
         "version": version,
         "home": home_of(question),
         "path": tree.path(wanted, question.home),
-        "value": None if value is None else values.shown(value, question.cbor),
+        "value": None if value is None else values.shown(value, question.cbor, wanted if table else b""),
         "table": table,
+        "delete_command": await table_marks.delete_command(question, wanted) if table else None,
         "entry": table and entry and {"record": entry.record.hex(), "text": str(entry)},
         **lifetime(found),
         "seen": {"lease": found.lease_id, "counter": value is not None and is_counter(value), **end},
@@ -89,13 +93,13 @@ async def key(question: Question) -> dict[str, Any]:
 
 
 async def count(question: Question) -> dict[str, Any]:
-    """How many keys a folder has, up to `COUNTED_KEYS`."""
+    """How many keys a folder has, up to `COUNTED_KEYS`, and which tables are among them."""
     position: bytes | None
     (position, end), version, total = question.folder().span, await question.version(), 0
     while position is not None and total < COUNTED_KEYS:
         counted, position = await question.inspector.count(position, end, version, COUNTED_KEYS - total)
         total += counted
-    return {"count": total, "more": position is not None}
+    return {"count": total, "more": position is not None} | await table_marks.below(question, version)
 
 
 async def size(question: Question) -> dict[str, Any]:

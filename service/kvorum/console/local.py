@@ -14,6 +14,7 @@ import warnings
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
+from urllib.parse import quote
 
 from aiohttp import web
 
@@ -65,6 +66,7 @@ class LocalSource:
             warnings.warn(f"values are shown as hex: {problem}", stacklevel=1)
         self.home = Subspace(address.path).prefix
         self.name = address.directory or "/".join((*address.endpoints[:1], *address.path)) or "memory:"
+        self.url = _url_of(address)
         self.is_embedded = not address.endpoints
         self.options = Options(tls_flags(address.tls))
         self.code = None if _lists_sockets() else secrets.token_urlsafe(16)
@@ -125,6 +127,14 @@ class LocalSource:
     async def close(self) -> None:
         """See `Source`."""
         await self._client.close()
+
+
+def _url_of(address: Address) -> str:
+    """The URL of the whole database, for a command. The files of TLS are flags of that command."""
+    if not address.endpoints:
+        return f"file:{quote(address.directory)}" if address.directory else "memory:"
+    login = f"?token_file={quote(address.token_file)}" if address.token_file else ""
+    return f"{'kvorums' if address.tls else 'kvorum'}://{','.join(address.endpoints)}{login}"
 
 
 def _lists_sockets() -> bool:

@@ -46,6 +46,7 @@ class NodeSource:
         self._server, self._settings, self._status = node.server, node.settings, node.consensus.status
         self._page = partial(reports.status, node)
         self.options = Options.of_node(node.settings)
+        self.url = f"{'kvorums' if node.settings.tls.required else 'kvorum'}://{node.settings.advertise_endpoint}"
         own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
         self._callers = Callers(names=[*own, *node.settings.console.hosts])
         self._sessions = Kept(self._client, SESSIONS_MAX)
@@ -75,7 +76,7 @@ class NodeSource:
         else:  # else any site could point a name of its own at this node
             why = "This node does not know this page's host name; add it to [console] hosts."
         is_plain = not closed and not self._settings.tls.required
-        url = f"kvorum://{self._settings.advertise_endpoint}" if is_plain else "URL, with the URL of a program"
+        url = self.url if is_plain else "URL, with the URL of a program"
         raise RefusedError("hidden", f"{why} Where you reach the client port, you can run: kvorum console {url}")
 
     def endpoints(self) -> tuple[str, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 import unicodedata
 from typing import TYPE_CHECKING, Any, Final
@@ -11,6 +12,8 @@ from kvorum.console.keys import PAGE_ROWS, STEP_KEYS, rows
 from kvorum_client._api.notation import read_key
 from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client.subspace import BEHIND_ALL
+from kvorum_client.tables._legible import read_value, show_value
+from kvorum_client.tables._order import sort_key
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
@@ -33,7 +36,7 @@ async def search(question: Question) -> dict[str, Any]:
     if not start:
         paths += await _beginning(question, folder, spans, text, version)
         paths += await _spelled(question, folder, spans, packed, version)
-    searched, limit = 0, len(paths) + PAGE_ROWS
+    searched, limit, indexed = 0, len(paths) + PAGE_ROWS, _sort_keys(text)
     for begin, end in tree.within(spans, start):
         position, has_more = begin, True
         while has_more:
@@ -42,7 +45,9 @@ async def search(question: Question) -> dict[str, Any]:
                 if searched == SEARCHED_KEYS or len(paths) == limit:
                     return {"rows": await rows(question, paths), "searched": searched, "next": each.hex()}
                 searched, position = searched + 1, each + b"\0"
-                if _matches(each, folder, above, text, packed) and (path := tree.path(each, folder)) not in paths:
+                has_value = any(value in each[len(folder.prefix) :] for value in indexed)
+                is_match = has_value or _matches(each, folder, above, text, packed)
+                if is_match and (path := tree.path(each, folder)) not in paths:
                     paths.append(path)
     return {"rows": await rows(question, paths), "searched": searched, "next": None}
 
@@ -54,6 +59,15 @@ def _packed(text: str) -> bytes:
         return pack(key) if isinstance(key, tuple) else b""
     except Exception:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         return b""
+
+
+def _sort_keys(text: str) -> set[bytes]:
+    """What the key of an index entry would have for a text that is a number or a time."""
+    found = set()
+    for kind in ("Decimal", "number", "datetime", "timedelta"):
+        with contextlib.suppress(ValueError):
+            found.add(sort_key(read_value(text, kind)))
+    return found - {sort_key(None)}
 
 
 def _starts(key: bytes) -> list[bytes]:
@@ -86,7 +100,10 @@ def _matches(key: bytes, folder: tree.Folder, above: str, text: str, packed: byt
         return True
     plain = _bare if _bare(text) else str.casefold
     wanted, start = plain(text), plain(above)
-    return wanted in (start + plain(_name(tree.steps(key, folder))))[max(0, len(start) - len(wanted) + 1) :]
+    names = [_name(steps := tree.steps(key, folder))]
+    if any(step.type == "tuple" for step in steps):  # an index has numbers and times as tuples
+        names.append("/".join(map(show_value, tree.elements_of(key, len(folder.prefix)))))
+    return any(wanted in (start + plain(name))[max(0, len(start) - len(wanted) + 1) :] for name in names)
 
 
 async def _spelled(

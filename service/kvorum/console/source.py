@@ -59,6 +59,8 @@ class Source(Protocol):
     """The subspace to which the console is confined; empty for all keys."""
     name: str | None
     """Of the database, where the page's address does not tell."""
+    url: str
+    """Of the whole database, for a command that the page advises."""
     cbor: Codec | None
     """The codec of a URL with ``values=cbor``. The console reads the values of other codecs without one."""
     has_login: bool

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import shlex
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.admin.table_guard import alone, table_cut_by
@@ -11,7 +12,7 @@ from kvorum.console.values import PREVIEW_BYTES
 from kvorum_client import InvalidRequestError, PermissionDeniedError
 from kvorum_client._transactions.overlay import DEFAULT_FAMILY
 from kvorum_client.tables._legible import entry_of
-from kvorum_client.tables._stored import is_definition
+from kvorum_client.tables._stored import is_definition, possible_definitions
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:
@@ -20,6 +21,10 @@ if TYPE_CHECKING:
     from kvorum.console.question import Question
 
 DEFINITION: Final = pack(("definition",))
+STEP_KEYS: Final = 500
+STEPS_MAX: Final = 40
+"""Of the search for the tables below a folder."""
+NAMED_MAX: Final = 5
 _NO_DEFINITION: Final = PermissionDeniedError, InvalidRequestError
 """The user may not read it, or its key would be too long."""
 
@@ -31,6 +36,33 @@ async def owner(question: Question, key: bytes) -> dict[str, Any] | None:
             folder = tree.Folder(table).id if table.startswith(question.home.prefix) else None
             return {"name": tree.path(table, tree.Folder(b""))[-1]["name"], "folder": folder}
     return None
+
+
+async def delete_command(question: Question, key: bytes) -> str | None:
+    """The line for a POSIX shell that deletes a table's record. None for any other key."""
+    table, elements = await table_cut_by(question.client, alone(key), question.family), tree.elements_of(key)
+    if not (table and elements and key.startswith(table + pack(("record",)))):
+        return None
+    words = ["kvorum", *(question.source.options.tls or ()), "delete", "--url", question.source.url]
+    # Double quotes are easier to read around a tuple's strings, but a shell acts on some characters in them.
+    text = repr(elements)
+    return shlex.join(words) + " " + (f'"{text}"' if set(text).isdisjoint('"$`\\!') else shlex.quote(text))
+
+
+async def below(question: Question, version: int) -> dict[str, Any]:
+    """The tables below a folder, at any depth. The search skips the records and entries of those that it finds."""
+    folder, tables = question.folder(), set[bytes]()
+    position, end = folder.span
+    for _ in range(STEPS_MAX):
+        keys, has_more = await question.inspector.keys(position, end, version, STEP_KEYS)
+        tables |= await _tables_among(question, {key[: -len(DEFINITION)] for key in keys if key.endswith(DEFINITION)})
+        if not (keys and has_more):
+            break
+        owners = tables & {each.removesuffix(DEFINITION) for each in possible_definitions(keys[-1])}
+        position = tree.steps(keys[-1], tree.Folder(max(owners)), 1)[0].end if owners else keys[-1] + b"\0"
+    found = sorted(tables - {folder.prefix})
+    paths = [tree.path_of_folder(tree.Folder(table), folder) for table in found[:NAMED_MAX]]
+    return {"tables": len(found), "first_tables": paths, "may_have_more_tables": has_more}
 
 
 async def of_rows(question: Question, ids: Sequence[str], present: Mapping[str, Any]) -> dict[str, Any]:

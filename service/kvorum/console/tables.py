@@ -77,7 +77,7 @@ def _orders(place: Place, definition: Definition) -> list[dict[str, Any]]:
 def _stem(question: Question, place: Place, definition: Definition, spec: Spec | None) -> bytes:
     """How the wanted keys begin. The argument ``v0`` has the text for the first field, and so on."""
     stem, fields = (place.prefix + spec.name, spec.fields) if spec else (place.records, place.key_fields)
-    texts = [question.text(f"v{number}") for number in range(len(fields))]
+    texts = [question.text(f"v{number}").strip() for number in range(len(fields))]  # a paste brings spaces along
     for field, text in zip(fields[: sum(map(bool, texts))], texts, strict=False):
         if not text:
             invalid(f"This {'index' if spec else 'key'} sorts by {field} first, so that needs a value too.")

@@ -16,6 +16,7 @@ from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
 from kvorum_client._api.notation import jsonable
 from kvorum_client.database.values.codecs import CODECS
+from kvorum_client.tables._stored import possible_definitions
 from kvorum_idl.values import is_counter
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ _LEGIBLE: Final = re.compile(rb"[ -~]")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,19}")
 _CACHED: Final = re.compile(rb"\0(?:\0{6}\xf0\x7f|.{7}\x41)(?=.)", re.DOTALL)
 """The head of a back end's value that has no chunks, with a deadline that is infinite or of our time."""
+_SORT_KEYS: Final = re.compile(rb',"\$sort":\{(?:"[^"]*":"[0-9a-f]*",?)*+\}(?=\}\Z)')
 _CONSTANTS: Final = {"NONE": "None", "NEWTRUE": "True", "NEWFALSE": "False"}
 _LITERAL: Final = re.compile(r"UNICODE|BYTE|INT|LONG\d|FLOAT")
 
@@ -97,12 +99,17 @@ def _cached(value: bytes, limit: int) -> str | None:
     return " ".join(filter(None, parts))[:limit] or _text(body, limit)
 
 
-def preview(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
+def _without_sort_keys(value: bytes, key: bytes) -> bytes:
+    """A table's record without the member that only its indexes need. The value of any other key stays whole."""
+    return _SORT_KEYS.sub(b"", value) if possible_definitions(key) else value
+
+
+def preview(value: bytes, cbor: Codec | None = None, key: bytes = b"") -> dict[str, Any]:
     """Return the size of a value, a one-line preview of it, and whether it is binary."""
     value = starred(value)
     if (decoded := _cached(value, PREVIEW_BYTES) or cbor_as_json(value, cbor)) is not None:
         return {"size": len(value), "preview": decoded[:PREVIEW_BYTES], "binary": False}
-    text = _text(value, PREVIEW_BYTES)
+    text = _text(_without_sort_keys(value, key), PREVIEW_BYTES)
     line = text if text is not None else _number(value) or _escaped_or_hex(value[:PREVIEW_BYTES])
     return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
 
@@ -116,10 +123,11 @@ def _plain_forms(value: bytes) -> tuple[dict[str, str | None], str]:
     return forms, "json" if is_json else "hex" if text is None else "text"
 
 
-def shown(original: bytes, cbor: Codec | None = None) -> dict[str, Any]:
+def shown(original: bytes, cbor: Codec | None = None, key: bytes = b"") -> dict[str, Any]:
     """The forms that a value has, and the one in which to show it first."""
     value, is_cut = starred(original), len(original) > SHOWN_BYTES_MAX
     forms, first = _plain_forms(value)
+    forms["json"] = forms["json"] and _without_sort_keys(forms["json"].encode(), key).decode()
     found = {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(original)}
     found["starred"] = value != original
     if cached := _cached(value, SHOWN_BYTES_MAX):

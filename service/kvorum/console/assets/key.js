@@ -28,6 +28,7 @@ export function keyView({ key, family }, signal) {
     tableNote(data.table),
     data.entry && h("p.entry-of", "Index entry of ", h("a", { href: link("key", { key: data.entry.record }) }, h("bdi.mono", data.entry.text))),
     h("div.split.even", valueCard(page, data), historyCard(page, data)),
+    data.value && data.delete_command && deleteCard(data.delete_command),
   ];
   const tools = () => page.key.data?.value && [
     action("Change TTL", () => expire(page)),
@@ -47,17 +48,23 @@ async function historyUntil(page, until, known) {
   return { far, until, values: values.slice(0, VALUES_SHOWN), complete: (found.joins ? known : found).complete };
 }
 
+const copyButton = (title, text) => isSecureContext &&
+  button(title, () => navigator.clipboard.writeText(text).then(() => notify("Copied."), (error) => warn({ text: error.message })));
+
+const deleteCard = (command) =>
+  card("To delete this record", copyButton("Copy the command", command),
+    h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Command" }, command));
+
 function valueCard(page, { value, ttl_s: ttl, lease }) {
   if (state.editing && state.editors.has(page.id)) return editorCard(page);
   if (!value) return card("Value", null, empty("There is no such key", "The key was deleted, has expired, or was never written."));
   const form = value.forms[page.chosen] == null ? value.form : page.chosen;
   const choose = (name) => () => ((page.chosen = name), state.draw());
   const edit = () => openEditor(page, value, form);
-  const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => warn({ text: error.message }));
   const fact = (name, text) => h("div", h("dt.muted", name), h("dd", text));
   const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).filter(([name]) => name in value.forms).map(([name, title]) =>
     button(title, choose(name), { "aria-pressed": name === form, disabled: value.forms[name] === null })));
-  return card("Value", [tabs, isSecureContext && !value.cut && button("Copy", copy), action("Edit", edit, { class: "primary", id: "edit" })],
+  return card("Value", [tabs, !value.cut && copyButton("Copy", value.forms[form]), action("Edit", edit, { class: "primary", id: "edit" })],
     valueBox(value, form),
     h("dl.facts",
       fact("Size", bytes(value.size) + (value.cut ? "; only the first 128 KiB are shown" : "")),
@@ -75,9 +82,6 @@ function written(version) {
   return `${versions[place - 1]?.[0] - age < 3 * step ? "" : "over "}${duration(age)} ago`;
 }
 
-/** What a value has changed. The oldest one shows the fields that its successor has changed. */
-const differs = (values, place) => values[place].differs ?? values[place - 1]?.was;
-
 function historyCard(page, { value, history }) {
   if (!history) return card("History", null, h("p.muted.loading", "Loading…"));
   const { values, complete } = history;
@@ -90,7 +94,7 @@ function historyCard(page, { value, history }) {
       h("span.muted", event.type === "before" ? "–" : written(event.version)),
       event.size === undefined
         ? badge(EVENT_TONES[event.type], event.type)
-        : button(preview({ ...event, preview: differs(values, place) || event.preview }), () => look(page, event), { class: "plain", title: "Show all of it" }),
+        : button(preview({ ...event, preview: event.differs || event.preview }), () => look(page, event), { class: "plain", title: "Show all of it" }),
       event.size !== undefined && (!place && value ? badge("info", "current") : action("Put this back", () => look(page, event))),
     ],
   });
@@ -101,7 +105,7 @@ function historyCard(page, { value, history }) {
       ? table(["Version.tight", "Written.tight", "Value.wide", "Actions.num.bare"], values.map(row))
       : empty("No earlier values", "The history has no earlier value of this key."),
     h("p.muted.foot",
-      values.some((event) => event.differs) && "A row of a long value shows what has changed; click it to see all. ",
+      values.some((event) => event.differs) && "Click a change to see the whole value. ",
       kept && `A replaced value is kept for ${duration(kept)} (mvcc.retention_seconds). `,
       isFull ? `The latest ${VALUES_SHOWN}.` : complete ? "The history has no older values." : "Older values were not searched. ",
       !isFull && !complete && !history.far && button("Look further back", further))));

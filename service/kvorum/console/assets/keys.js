@@ -25,7 +25,7 @@ export function breadcrumbs({ home, path }, family) {
 /** Says that keys belong to a table, and why they can't be edited. */
 export const tableNote = (table) =>
   table && banner("info", "This belongs to the table ", table.folder ? h("a", { href: link("table", { folder: table.folder }) }, h("bdi", table.name)) : h("bdi", table.name),
-    ". The console doesn't edit a table, because its indexes would not follow. Change records in a program; ", h("code", "kvorum delete"), " can delete one.");
+    ". The console doesn't edit a table, because its indexes would not follow. Change records in a program. A record's page has the command that deletes it.");
 
 export function keysView(fields, signal) {
   const { folder, family, text, from } = fields;
@@ -68,7 +68,7 @@ export function keysView(fields, signal) {
     folder?.[0] === "t" && h("a.button", { href: link("queues", { folder }) }, "Queues in here"),
     folder && !family && h("a.button", { href: link("space", { folder }) }, "Space in here"),
     subspaces().length > 0 && button(isMeasuring ? "Measuring…" : "Measure sizes", measure, { disabled: isMeasuring }),
-    action("New key", () => create(fields, page.data), { class: "primary" }),
+    !page.data.table && action("New key", () => create(fields, page.data), { class: "primary" }),
     !text && page.data.path.length > 0 && page.data.writable === "all" && action("Delete subspace", () => clear(fields, page.data), { class: "danger" }),
   ];
   return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
@@ -188,6 +188,10 @@ async function clear({ folder, family }, { path, table }) {
   const many = found.more ? `more than ${count(found.count)} keys` : counted(found.count, "key");
   const content = [
     table && banner("warning", "This subspace is a table. Its records, its indexes and its definition will be deleted. Programs can't use it until they call prepare again."),
+    found.tables > 0 && banner("warning", `This subspace has ${counted(found.tables, "table")}: `,
+      found.first_tables.map((each, place) => [place > 0 && ", ", names(each)]), found.tables > found.first_tables.length && " and others",
+      ". Programs can't use a deleted table until they call prepare again."),
+    found.may_have_more_tables && banner("warning", "This subspace is too large to find all of its tables. Those that are not named will be deleted too."),
     h("p", names(path), " has ", h("strong", many), ". All keys will be deleted, including keys that are written before you confirm."),
     field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
   ];

@@ -49,7 +49,7 @@ const cell = (text) => h("bdi.mono", { class: text.length > UNBROKEN_MAX && "lon
 function records(page, fields) {
   const { columns, orders, rows, next, left_out: leftOut } = page.data;
   if (!rows.length && next) return empty("No records on this page", "The next page may have some.");
-  if (!rows.length) return fields.v0 ? empty("Nothing found", "A value must match whole, with its upper and lower case.") : empty("No records");
+  if (!rows.length) return fields.v0 ? empty("Nothing found", 'A value must match whole, with its upper and lower case. Spaces at its ends count only in "quotes".') : empty("No records");
   const row = (each) => ({
     key: each.id,
     cells: [

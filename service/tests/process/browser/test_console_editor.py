@@ -153,16 +153,16 @@ def test_a_key_that_never_rests_is_reset_and_deleted_with_a_consent(ops, db, ope
 
 
 def test_json_stays_readable_and_its_history_shows_what_differs(ops, db, open_key):
-    """Text replaces it only with a consent. The oldest value shows the field that its successor has changed."""
-    order = {"customer": "Ana", "note": "Ring twice. " * 20}
-    db.set("k", order | {"status": "open", "paid": 0})
+    """Text replaces JSON only with a consent. A row names each change with its path, and nothing that stayed."""
+    order = {"customer": "Ana", "note": "Ring twice. " * 20, "roles": ["buyer", "admin", "payer"]}
+    db.set("k", order | {"status": "open", "rev": 2})
     open_key()
     expect(ops.rows).to_have_count(1)
     for _ in range(2):  # the second write changes nothing, and must not borrow the change of the next one
-        db.set("k", order | {"status": "sent", "paid": 0})
-    db.set("k", order | {"status": "delivered", "paid": 1250})
+        db.set("k", order | {"status": "sent", "rev": 2})
+    db.set("k", order | {"roles": ["buyer", "payer"], "status": "sent", "rev": 3})
     beginning = re.compile(r'^\{"customer"')
-    differences = ['"status":"delivered" "paid":1250', beginning, '"status":"sent"', '"status":"open"']
+    differences = ['roles[1]: removed "admin" rev: 2 → 3', beginning, 'status: "open" → "sent"', beginning]
     expect(ops.rows.locator(".preview")).to_have_text(differences)
     assert ops.rows.locator(".preview").evaluate_all("(all) => all.every((it) => it.scrollWidth <= it.clientWidth)")
 
@@ -176,7 +176,7 @@ def test_json_stays_readable_and_its_history_shows_what_differs(ops, db, open_ke
         ops.field("Value").fill(text)
         ops.button("Save").click()
         ops.shows(why)
-    assert db.get("k")["paid"] == 1250
+    assert db.get("k")["rev"] == 3
     ops.page.get_by_label("Let me save any Text here").check()
     ops.button("Save").click()
     ops.shows("Saved.")

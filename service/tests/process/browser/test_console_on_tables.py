@@ -1,5 +1,8 @@
 """The view of a table in Chromium."""
 
+import os
+import shlex
+import subprocess
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from decimal import Decimal
@@ -8,7 +11,8 @@ from uuid import UUID
 import pytest
 
 import kvorum
-from tests.process.browser.tab import expect
+from tests.process.browser.tab import TOKENS, expect
+from tests.support.harness import KVORUM
 
 MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 LARGE = 2**63 + 1
@@ -76,7 +80,7 @@ def test_reader_lists_and_finds_records(visitor, shop):
     lists(visitor, LARGE)
 
     visitor.follow("By customer, at")
-    find(visitor, customer="ana")
+    find(visitor, customer=" ana\xa0")  # as pasted from a mail
     lists(visitor, 20, 40)
     visitor.inspect("table-index")
     find(visitor, at="2030-05-01 22:00+02:00")
@@ -114,6 +118,8 @@ def test_stored_keys_say_that_they_are_a_table(ops, shop):
 
     ops.browse("shop", "order")
     ops.allow_edits()
+    expect(ops.button("Delete subspace")).to_be_visible()
+    expect(ops.button("New key")).to_have_count(0)
     ops.button("Delete subspace").click()
     expect(ops.dialog).to_contain_text("This subspace is a table")
     ops.inspect("table-delete")
@@ -146,3 +152,28 @@ def test_records_are_found_by_a_key_of_two_fields(visitor, root):
     visitor.follow(f'record ("bo", 1): token={UUID(int=1)}')
     expect(visitor.value).to_contain_text('"total": "10.50"')
     db.clear()
+
+
+def test_record_is_found_by_an_indexed_number_and_deleted_as_advised(ops, root):
+    """The page shows a record without its sort keys, and has the whole command. Subspaces above warn of the table."""
+    orders, db = kvorum.Table("order", Order, key=("customer", "id")), root / "firm" / "eu"
+    orders.index("total")
+    orders.prepare(db)
+    kept, gone = order(1, "bo"), order(2, 'O\'Neil "$HOME" `id`!')
+    gone.total = Decimal(100170)
+    orders.put_many(db, [kept, gone])
+    ops.browse("firm")
+    ops.allow_edits()
+    ops.button("Delete subspace").click()
+    expect(ops.dialog).to_contain_text("This subspace has 1 table: eu/order.")
+    ops.button("Go back").click()
+
+    ops.page.get_by_role("searchbox").fill("100170")
+    ops.button("Search").click()
+    ops.rows.get_by_role("link", name="total=100170").click()
+    expect(ops.rows).to_have_count(1)
+    expect(ops.value).to_contain_text('"total": "100170"')
+    expect(ops.value).not_to_contain_text("$sort")
+    _, *words = shlex.split(ops.main.get_by_role("group", name="Command").inner_text())
+    subprocess.run([*KVORUM, *words, "--timeout", "60"], env=os.environ | {"KVORUM_TOKEN": TOKENS["ops"]}, check=True)
+    assert (orders.page(db).items, orders.check(db)) == ([kept], [])

@@ -66,7 +66,8 @@ async def test_every_key_is_reached_and_a_folder_is_what_it_shows(page, db, requ
             tr.set(each, b"1")
     assert await walk(page, "", requests, folders) == stored
     for name in rng.sample(sorted(folders.keys() - {""}), 15):
-        assert await page.ask("count", folder=name) == {"count": len(folders[name] & stored), "more": False}
+        counted = await page.ask("count", folder=name)
+        assert (counted["count"], counted["more"]) == (len(folders[name] & stored), False)
         await page.ask("clear", folder=name)
         stored -= folders[name]
         assert {pair.key for pair in await db.client.get_range(b"", END)} == stored
@@ -137,8 +138,8 @@ async def test_count_stops_at_its_limit(page, db, monkeypatch) -> None:
     """And says so only if there are more."""
     monkeypatch.setattr(keys, "COUNTED_KEYS", 10)
     await db.set_many({(name, number): 1 for name, many in (("a", 10), ("b", 11)) for number in range(many)})
-    assert await page.ask("count", folder=folder("a")) == {"count": 10, "more": False}
-    assert await page.ask("count", folder=folder("b")) == {"count": 10, "more": True}
+    found = [await page.ask("count", folder=folder(name)) for name in "ab"]
+    assert [(each["count"], each["more"]) for each in found] == [(10, False), (10, True)]
 
 
 async def test_size_of_a_subspace_is_read_in_steps(page, db, monkeypatch) -> None:

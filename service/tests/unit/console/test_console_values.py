@@ -119,26 +119,43 @@ async def test_a_forced_edit_meets_no_conflict(page, db, monkeypatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "other", "expected"),
+    ("old", "new", "expected"),
     [
         (
-            '"n":{"a":"x,y","b":9007199254740993}',
-            '"n":{"a":"x,z","b":9007199254740992}',
-            '"a":"x,y"\n"b":9007199254740993',
+            {"n": {"a b": 2**53, "c": 1}},
+            {"n": {"c": True, "a b": 2**53 + 1}},
+            [f'n["a b"]: {2**53} → {2**53 + 1}', "n.c: 1 → true"],
         ),
-        ("[true,false]", "[false,true]", "true\nfalse"),
-        ("[1,2,2,3]", "[1,2,3]", "2"),
-        ('"a":1', '"a":1,"b":2', 'without "b":2'),
-        ("1,2,3,4,5", "6,7,8,9,0", "1\n2\n3\n4\n…"),
-        (f'"text":"{"x" * 200}new"', f'"text":"{"x" * 200}old"', f'"text":"xxxx…{"x" * 12}new"'),
-        ("one\ntwo", "one\nthree", "two"),
-        ("same", "same", ""),
+        ({"a": 1, "b": None}, {"a": 1, "c": [1]}, ["b: removed null", "c: added [1]"]),
+        ([True, False], [False, False], ["[0]: true → false"]),
+        ([3, 5, 3, 7], [5, 3, 7, 9], ["[0]: removed 3", "[3]: added 9"]),
+        ([{"id": 1}, {"id": 2, "n": 0}], [{"id": 1}, {"id": 2, "n": 1}], ["[1].n: 0 → 1"]),
+        ([0] * 5000, [0] * 2500 + [1] + [0] * 2500, ["[2500]: added 1"]),
+        ([], [7] * 21, [*(f"[{place}]: added 7" for place in range(20)), "and more"]),
+        ({"t": "x" * 200 + "old"}, {"t": "x" * 200 + "new"}, [f't: …{"x" * 12}old" → …{"x" * 12}new"']),
+        ({"a": 1, "b": 2}, {"b": 2, "a": 1}, []),
+        (1, 2, []),
     ],
 )
-def test_the_difference_of_two_values(text, other, expected) -> None:
-    """Wherever it stands."""
-    start = '{"equal":"for more characters than a row has",'
-    assert difference(start + text, start + other) == expected
+def test_the_difference_of_two_values(old, new, expected) -> None:
+    """Each change has its path, and what has stayed is left out."""
+    assert difference(json.dumps(old), json.dumps(new)).splitlines() == expected
+
+
+def test_the_difference_of_two_texts() -> None:
+    """A text that is no JSON is compared line by line."""
+    old, new = "first line\nsecond line\nthird line", "second line\nthird line\nlast line"
+    assert difference(old, new) == 'line 1: removed "first line"\nline 3: added "last line"'
+
+
+async def test_value_after_a_delete_is_compared_with_none_before_it(page, db) -> None:
+    """Its fields have not changed: they are all new."""
+    await db.set("k", {"rev": 1})
+    await db.delete("k")
+    for rev in (2, 3):
+        await db.set("k", {"rev": rev})
+    writes = (await page.ask("history", key=KEY))["values"]
+    assert [each.get("differs", "") for each in writes] == ["rev: 2 → 3", "", "", ""]
 
 
 @pytest.mark.slow

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
+import subprocess
 from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
@@ -10,10 +12,13 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from typer.testing import CliRunner
 
 import kvorum
+from kvorum.cli.commands import app
+from kvorum.console import table_marks
 from kvorum.core.limits import KEY_BYTES_MAX
-from tests.process.console_page import NEW, folder, key
+from tests.process.console_page import NEW, folder, key, names
 from tests.unit.console.conftest import console
 
 
@@ -108,7 +113,7 @@ async def listed(page, *texts, index=(), **more):
 
 @pytest.mark.parametrize(("kind", "values"), VALUES, ids=[str(kind) for kind, _ in VALUES])
 async def test_record_is_found_by_the_value_that_is_shown(page, db, kind, values) -> None:
-    """Both as the index shows it, and as it is copied from the record."""
+    """Both as the index shows it, and as it is copied from the record. The search in keys finds its entry."""
     record = make_dataclass("Record", [("id", int), ("value", kind)])
     table, index = kvorum.AsyncTable("order", record, key="id"), ("index", "value")
     table.index("value")
@@ -121,6 +126,9 @@ async def test_record_is_found_by_the_value_that_is_shown(page, db, kind, values
     for (number, shown), (_, stored) in zip(rows, await listed(page), strict=True):
         for text in {shown} if "$bytes" in stored else {shown, stored}:
             assert await listed(page, text, index=index) == [[number, shown]], text
+            if kind in {int, float, Decimal, datetime, date, timedelta}:
+                found = (await page.ask("search", folder=folder("shop", "order", *index), text=text))["rows"]
+                assert key("shop", "order", "record", int(number)) in [row.get("record") for row in found], text
 
 
 @pytest.mark.parametrize("keys", [[1, 10], ["1", "10"], [UUID(int=1), UUID(int=2)]], ids=str)
@@ -280,3 +288,40 @@ async def test_long_key_leaves_room_for_the_fields_of_an_index(page, db) -> None
     await table.prepare(db / "shop")
     await table.put(db / "shop", record(*range(8)))
     assert await listed(page, index=("index", "a,f,g,h")) == [[*"0123567"]]
+
+
+@pytest.mark.parametrize("name", ["ana", 'it\'s "$HOME" `id` \\ !\n\0é'], ids=["plain", "special"])
+async def test_advised_command_deletes_the_record(url, db, events, name) -> None:
+    """A real shell reads the command. The console's URL has a path, which the command needs too."""
+    await kvorum.AsyncTable("order", Event, key=("customer", "id")).put(db / "shop", Event("D", name, 1))
+    record = key("shop", "order", "record", name, 1)
+    async with console(url, "shop") as page:
+        script = 'kvorum() { printf "%s\\0" "$@"; }; ' + (await page.ask("key", key=record))["delete_command"]
+        words = await asyncio.to_thread(subprocess.check_output, ["sh", "-c", script], text=True)
+        done = await asyncio.to_thread(CliRunner().invoke, app, words.split("\0")[:-1])
+        assert (done.output, await listed(page)) == ("OK\n", EVENTS)
+        assert (await page.ask("key", key=key("shop", "order", "definition")))["delete_command"] is None
+
+
+async def test_only_a_record_is_shown_without_sort_keys(page, db, orders) -> None:
+    """In a listing and in the history too. An editor would drop that member from any other value."""
+    record, fields = key("shop", "order", "record", 1), '{"id":1,"number":"A-1"}'
+    (row,) = (await page.ask("keys", folder=folder("shop", "order", "record")))["rows"]
+    (write,) = (await page.ask("history", key=record))["values"]
+    forms = (await page.ask("key", key=record))["value"]["forms"]
+    assert row["preview"] == write["preview"] == forms["json"] == fields
+    await db.with_codec("str").set(("song", "record", 1), forms["text"])
+    assert "$sort" in (await page.ask("key", key=key("song", "record", 1)))["value"]["forms"]["json"]
+
+
+async def test_count_names_the_tables_below(page, db, orders, monkeypatch) -> None:
+    """The search skips a table's records, finds a table within it, and says when it has not reached the end."""
+    monkeypatch.setattr(table_marks, "STEP_KEYS", 2)
+    monkeypatch.setattr(table_marks, "STEPS_MAX", 8)
+    await orders.put_many(db / "shop", [Order(number, f"B-{number}") for number in range(2, 30)])
+    await orders.prepare(db / "shop" / "order" / "sent")
+    for plain_keys in (0, 30):
+        await db.set_many({("shop", "plain", number): 1 for number in range(plain_keys)})
+        found = await page.ask("count", folder=folder("shop"))
+        assert names({"rows": [{"path": path} for path in found["first_tables"]]}) == ["order", "order/sent/order"]
+        assert (found["tables"], found["may_have_more_tables"]) == (2, plain_keys > 0)
