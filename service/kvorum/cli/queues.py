@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import time
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
@@ -16,6 +15,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.target import OUTPUT, Target, url_option
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
+from kvorum_client._jobs.tracebacks import messages
 from kvorum_client.celery.inspection import CeleryQueue, Message
 from kvorum_client.queues.aio import AsyncQueue
 
@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 PAGE: Final = 100
 CHARACTERS: Final = 200
 """Of a value and of an error, in a line of text."""
-FRAME: Final = re.compile(r'^  File ".*\n(?: .*\n)*', re.MULTILINE)
-GROUP_MARGIN: Final = re.compile(r"^ +(?:\| |\+-.*)", re.MULTILINE)
 WRONG_PATH: Final = "its path must be that of the programs"
 FOR_CELERY: Final = ", and Celery's queues need --celery"
 WITH_KEYPREFIX: Final = ", followed by the broker's global_keyprefix if it has one"
@@ -154,9 +152,9 @@ def _line(letter: dict[str, Any]) -> str:
 
 
 def summary(error: str) -> str:
-    """What follows the last frame of a traceback, in one line: an exception's last line seldom names the cause."""
-    last = FRAME.split(GROUP_MARGIN.sub("", error))[-1]
-    return " ".join("".join(each if each.isprintable() else " " for each in last).split())
+    """The exception of a traceback in one line, with its whole message: one line of that seldom names the cause."""
+    text = " ".join(dict.fromkeys(messages(error)))
+    return " ".join("".join(each if each.isprintable() else " " for each in text).split())
 
 
 def cut(text: str) -> str:

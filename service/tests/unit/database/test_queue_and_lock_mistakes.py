@@ -38,7 +38,10 @@ def raised(problem, cause=None):
     [
         (raised(ValueError("no address\n  see\tthe manual")), "ValueError: no address see the manual"),
         (raised(KeyError("tea"), raised(OSError("first"))), "KeyError: 'tea'"),
-        (raised(ExceptionGroup("tasks", [raised(OSError("refused\nby it"))])), "OSError: refused by it"),
+        (
+            raised(ExceptionGroup("tasks", [raised(OSError("refused\nby it"))])),
+            "ExceptionGroup: tasks (1 sub-exception) OSError: refused by it",
+        ),
         (raised(ValueError("x" * 300)), "ValueError: " + "x" * 188 + "…"),
         ("given up\nby \x1bhand", "given up by hand"),
     ],
