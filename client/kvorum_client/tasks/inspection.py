@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter, defaultdict
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.database.values.codecs import CODECS
@@ -17,7 +18,7 @@ from kvorum_client.tasks._stored.usage import HOME
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum_client import Transaction
+    from kvorum_client import KvorumClient, Transaction
     from kvorum_client.tasks._stored.records import JobInfo, ScheduleInfo, WorkerInfo
 
 __all__ = ["COUNTED", "HOME", "NO_TOTALS", "SCANNED", "STATES", "Inspection", "is_held", "is_of_task"]
@@ -118,6 +119,28 @@ class Inspection(Store):
             for each, job in found.items()
             if job is None or job["state"] != "done"
         ]
+
+    async def cancelled_with(self, tr: Transaction, ids: list[str], limit: int) -> tuple[int, bool]:
+        """Count the other jobs that a cancellation of these would be passed on to; False if there may be more."""
+        reached, read = [*ids], 0
+        for job_id in reached:  # the list grows
+            keys = await tr.get_keys(*schema.FOLLOWER.range(self.space, job_id), limit=limit + 1)
+            for each, job in (await joins.read(self, tr, [self.parse(key).follower for key in keys])).items():
+                if job and joins.is_held(job) and job_id in job.get("after", ()) and each not in reached:
+                    reached.append(each)
+            if (read := read + len(keys)) > limit:
+                break
+        return len(reached) - len(ids), read <= limit
+
+    async def requeue_all(self, client: KvorumClient, ids: list[str]) -> tuple[int, dict[str, str]]:
+        """Retry jobs; returns how many, and why the others stay. A follower may stand before its predecessor."""
+        count = 0
+        while True:
+            reasons = [await client.run(partial(self.requeue, job_id=each)) for each in ids]
+            refused = {each: why for each, why in zip(ids, reasons, strict=True) if why}
+            if None not in reasons:
+                return count, refused
+            count, ids = count + reasons.count(None), [*refused]
 
     async def discard(self, tr: Transaction, job_id: str) -> bool:
         """Delete a dead letter; returns whether the job was one."""

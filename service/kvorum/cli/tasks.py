@@ -294,19 +294,9 @@ async def retry(
         usage_error("give the ids of jobs, or --dead QUEUE")
     async with _opened(keys, dead) as app:
         ids = ids or sorted([info.id async for info in _listed(app, dead or "", "dead")])  # predecessors are older
-        count, refused = await _requeue(app, ids)
+        db = app.connection.db
+        count, refused = await Inspection(db.space, db.codec).requeue_all(db.client, ids)
     return _report(keys, "retried", count, [f"job {each!r} was not retried: {why}" for each, why in refused.items()])
-
-
-async def _requeue(app: Tasks, ids: list[str]) -> tuple[int, dict[str, str]]:
-    """How many jobs were retried, and why the others were not. A follower may stand before its predecessor."""
-    count = 0
-    while True:
-        reasons = [await _run(app, Inspection.requeue, job_id=each) for each in ids]
-        refused = {each: why for each, why in zip(ids, reasons, strict=True) if why}
-        if None not in reasons:
-            return count, refused
-        count, ids = count + reasons.count(None), [*refused]
 
 
 @command("tasks cancel", BY_URL)

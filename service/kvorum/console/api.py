@@ -73,6 +73,7 @@ READS: Final[dict[str, Answer]] = {
     "count-jobs": tasks.count,
     "jobs": tasks.jobs,
     "job": tasks.job,
+    "followers": tasks.followers,
     "workers": tasks.workers,
     "schedules": schedules.listing,
 }
@@ -141,7 +142,7 @@ class Api:
         except KvorumError as problem:
             if problem.code == "UNAUTHENTICATED" and self._source.has_login:
                 raise RefusedError("login", "This needs the permissions of a user. Log in with a token.") from None
-            raise _refusal(problem) from None
+            raise _refusal(problem, is_embedded=self._source.is_embedded) from None
 
     async def _turn(self) -> None:
         try:
@@ -179,7 +180,7 @@ async def _audited(name: str, function: Answer, question: Question, visitor: Vis
     return answer
 
 
-def _refusal(problem: KvorumError) -> RefusedError:
+def _refusal(problem: KvorumError, *, is_embedded: bool) -> RefusedError:
     text = str(problem).removeprefix(f"{problem.code} from {problem.endpoint}: ")
     if isinstance(problem, PermissionDeniedError):
         return RefusedError("denied", f"Not allowed: {text}")
@@ -188,5 +189,6 @@ def _refusal(problem: KvorumError) -> RefusedError:
     if problem.code == "NOT_LEADER":
         return RefusedError("unavailable", "This node passes no changes on. Make them in the console of the leader.")
     if isinstance(problem, UnavailableError | ClientClosedError | ConnectionLostError):
-        return RefusedError("unavailable", "The cluster could not serve this request; it may have had no quorum.")
+        outage = "The cluster could not serve this request; it may have had no quorum."
+        return RefusedError("unavailable", f"The database did not answer: {text}" if is_embedded else outage)
     return RefusedError("invalid", text)

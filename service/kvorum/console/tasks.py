@@ -29,6 +29,8 @@ JOBS_MAX: Final = 50
 """Of a page; likewise workers and schedules."""
 SEARCHED_PAGES: Final = 20
 """Of jobs, in one request."""
+FOLLOWERS_MAX: Final = 200
+"""That are counted before a cancellation. Each one of a chain costs two reads."""
 
 _FIELDS: Final = ("id", "task", "queue", "state", "priority", "attempts", "attempts_max", "error", "worker")
 _TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at", "expires_at")
@@ -173,21 +175,39 @@ async def workers(question: Question, store: Inspection, tr: Transaction) -> dic
     return {"rows": [each._asdict() | load for each, load in zip(found, loads, strict=True)], "next": following}
 
 
+def _ids(question: Question) -> list[str]:
+    """The selected jobs, the oldest first: predecessors are older than their followers."""
+    ids = question.text("ids").split()
+    if len(ids) > 2 * JOBS_MAX:
+        invalid("These are more jobs than a page has.")
+    return sorted(ids)
+
+
+@_in_transaction
+async def followers(question: Question, store: Inspection, tr: Transaction) -> dict[str, Any]:
+    """How many other jobs would be cancelled with the selected ones."""
+    found, is_complete = await store.cancelled_with(tr, _ids(question), FOLLOWERS_MAX)
+    return {"count": found, "complete": is_complete}
+
+
+@_in_transaction
+async def retry(question: Question, store: Inspection, _tr: Transaction) -> dict[str, Any]:
+    """Requeue the selected jobs, and say why some stay as they are."""
+    found, refused = await store.requeue_all(question.client, _ids(question))
+    return {"count": found, "refused": [*refused.items()]}
+
+
 def _for_each(change: Callable[..., Awaitable[bool]]) -> Step:
     """A transaction for each job: one for all would lose against the workers that keep moving some of them."""
 
     async def step(question: Question, store: Inspection, _tr: Transaction) -> dict[str, Any]:
-        ids = question.text("ids").split()
-        if len(ids) > 2 * JOBS_MAX:
-            invalid("These are more jobs than a page has.")
-        return {"count": sum([await question.client.run(partial(change, store, job_id=each)) for each in ids])}
+        changed = [await question.client.run(partial(change, store, job_id=each)) for each in _ids(question)]
+        return {"count": sum(changed)}
 
     return step
 
 
-retry, cancel, discard = (
-    _in_transaction(_for_each(change)) for change in (Inspection.retry, Inspection.cancel, Inspection.discard)
-)
+cancel, discard = (_in_transaction(_for_each(change)) for change in (Inspection.cancel, Inspection.discard))
 
 
 @_in_transaction

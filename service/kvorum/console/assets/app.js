@@ -177,7 +177,7 @@ function warning(error) {
 state.draw = () => {
   if (!shown) return;
   const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
-  const focused = document.activeElement;
+  const hadFocus = document.activeElement !== document.body || document.querySelector("dialog"); // a dialog's opener may be gone
   state.isWritable = ["all", "some"].includes(shown.main?.data?.writable);
   state.editing = state.allowsEdits && state.isWritable;
   document.title = [shown.title, databaseName(), "kvorum"].filter(Boolean).join(" · ");
@@ -190,7 +190,7 @@ state.draw = () => {
       h("div", { role: "status" }, state.notice && h("span", state.notice))),
     state.dialog?.(),
   ]);
-  if (focused && !focused.isConnected) focusTitle();
+  if (hadFocus && document.activeElement.matches("body, :disabled")) focusTitle();
   if (scrolledTo && shown.main?.data) scrollTo(0, scrolledTo), (scrolledTo = 0);
 };
 

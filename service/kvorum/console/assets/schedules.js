@@ -21,7 +21,7 @@ function actions(list, app, { name, paused, stored }, isLate) {
   const remove = () => confirm("Remove this schedule?", "Remove",
     h("p", h("bdi", name), stored ? " will be deleted, and will enqueue no more jobs." : " will leave this list and the metrics. A worker whose code still declares the schedule creates it again."),
     () => change(list, "forget-schedule", { app, name }, () => "The schedule was removed."));
-  return h("div.tools.end",
+  return h("div.tools", // from the left, because only some rows have Remove
     action("Run now", run), action(paused ? "Resume" : "Pause", pause), (stored || isLate) && action("Remove", remove, { class: "danger" }));
 }
 

@@ -36,16 +36,30 @@ export const change = (found, name, fields, say) => write(name, fields).finally(
 /** For a change that asks nothing first. Its button rests a little longer, so a second press does not repeat or undo it. */
 export const atOnce = (promise) => promise.then(notify, warn).then(() => new Promise((go) => setTimeout(go, REST_MS)));
 
+/** The sentence about the jobs that a change has left as they were. A retry knows the reason for each. */
+function leftOut(number, refused) {
+  if (!number) return "";
+  if (!refused) return ` ${counted(number, "job")} had changed state.`;
+  const [[id, why]] = refused;
+  return ` ${counted(number, "job")} stayed${number > 1 ? ", such as" : ":"} ${id}, because ${why}.`;
+}
+
+const followersNote = ({ count: number, complete }) =>
+  number > 0 && h("p", h("strong", `This also cancels ${complete ? "" : "at least "}${counted(number, "follower")}.`));
+
 /** The buttons for jobs in one state. If the jobs were `picked` from a list, a change ends that choice. */
-function jobActions(found, app, jobState, jobs, picked) {
+function jobActions(found, signal, app, jobState, jobs, picked) {
   const ids = jobs.map((job) => job.id);
   const named = (job) => [h("strong", taskName(job.task)), picked && call(job), h("div.mono.muted", job.id)];
   return Object.entries(CHANGES).filter(([, [, states]]) => states.includes(jobState)).map(([verb, [name, , warning, done]]) => {
-    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had changed state${name === "retry-jobs" ? ", or another job has the same key" : ""}` : ""}.`;
+    const say = (answer) => `${counted(answer.count, "job")} ${done}.${leftOut(ids.length - answer.count, answer.refused)}`;
     const act = () => (picked?.clear(), change(found, name, { app, ids: ids.join(" ") }, say));
     const what = counted(ids.length, "job");
-    const question = () => [h("p", warning), jobList(jobs.map(named))];
-    const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, question(), act) : atOnce(act()));
+    async function question() {
+      const followers = verb === "Cancel" && (await ask("followers", { app, ids: ids.join(" ") }));
+      if (!signal.aborted) await confirm(`${verb} ${what}?`, `${verb} ${what}`, [h("p", warning), followersNote(followers), jobList(jobs.map(named))], act);
+    }
+    const click = () => (warning ? question().catch(warn) : atOnce(act()));
     return action(picked ? `${verb} ${ids.length} selected` : verb, click, { class: warning && "danger", disabled: !ids.length });
   });
 }
@@ -215,7 +229,7 @@ export function jobsView(fields, signal) {
           canPick() && rows.length > 0
             ? h("div.tools",
                 h("label.check", h("input", { type: "checkbox", checked: picked.size === all.length, onchange: pick(all) }), "Select all"),
-                jobActions(found, app, jobState, rows.filter((job) => picked.has(job.id)), picked))
+                jobActions(found, signal, app, jobState, rows.filter((job) => picked.has(job.id)), picked))
             : h("h2", `${capital(jobState)} jobs`),
           filter()),
         rows.length
@@ -273,6 +287,6 @@ export function jobView({ app, id }, signal) {
       h("div.split.halves", value("Arguments", job.arguments, true), value("Result", job.result)),
     ];
   }
-  const tools = () => found.data?.job && jobActions(found, app, found.data.job.state, [found.data.job]);
+  const tools = () => found.data?.job && jobActions(found, signal, app, found.data.job.state, [found.data.job]);
   return { main: found, draw: () => [heading("Job", "", tools()), loaded(found, draw)] };
 }

@@ -61,6 +61,22 @@ def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
     assert (app.queue().stats().waiting, "run-schedule" in logs()) == (2, True)
 
 
+def test_each_action_has_a_column_of_its_own(ops, root):
+    """Only the stored schedule can be removed, and only the declared one is paused."""
+    app = kvorum.Tasks(root / "columns")
+    report = app.task(name="report")(lambda: None)
+    app.set_schedule("stored", report, every=100 * 86_400)
+    app.schedule("declared", report, every=100 * 86_400)
+    app.connection.run(app.connection.db.client.run(lambda tr: app.schedules["declared"].tick(app.store, tr)))
+    app.pause_schedule("declared")
+    ops.page.goto(f"{ops.address}#/schedules?app=t{app.store.space.prefix.hex()}")
+    ops.allow_edits()
+    expect(ops.rows.get_by_role("button")).to_have_text(["Run now", "Resume", "Run now", "Pause", "Remove"])
+
+    places = [each.bounding_box()["x"] for each in ops.rows.get_by_role("button").all()]
+    assert places[:2] == places[2:4]
+
+
 def test_no_button_acts_twice(ops, root):
     """Not while its request runs, be it a plain button or a dialog's; nor by a second press after a quick answer."""
     app, held = kvorum.Tasks(root / "clicked"), []

@@ -7,8 +7,10 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 
 import kvorum
+from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from tests.process.browser.tab import expect
 from tests.support.stored_tasks import busy_app
+from tests.support.waiting import eventually
 
 MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>&amp;" + "_without_any_break" * 6
 
@@ -103,8 +105,7 @@ def test_a_job_that_returns_to_a_list_is_not_selected(ops, root):
         route.fulfill(response=response)
 
     ops.page.route("**/api/retry-jobs", comes_back_at_once)
-    ops.page.goto(f"{ops.address}#/jobs?app=t{app.store.space.prefix.hex()}&queue=default&state=cancelled")
-    ops.allow_edits()
+    show_jobs(ops, app, "cancelled")
     ops.page.get_by_label(f"Select {first.id}").check()
     ops.button("Retry 1 selected").click()
     ops.shows("1 job requeued")
@@ -116,6 +117,76 @@ def test_a_job_that_returns_to_a_list_is_not_selected(ops, root):
     second.cancel()
     expect(ops.rows).to_have_count(2)
     expect(ops.button("Retry 0 selected")).to_be_disabled()
+
+
+def show_jobs(tab, app, state):
+    tab.page.goto(f"{tab.address}#/jobs?app=t{app.store.space.prefix.hex()}&queue=default&state={state}")
+    tab.allow_edits()
+
+
+def test_a_chain_is_cancelled_with_its_followers_and_retried_as_a_whole(ops, root):
+    """A follower counts once, and not if it has ended. The focus stays on the page after each change."""
+    app = kvorum.Tasks(root / "chain")
+    step = app.task(name="step")(lambda: None)
+    first = step.enqueue()
+    second = step.using(after=[first]).enqueue()
+    third = step.using(after=[first, second]).enqueue()
+    last = step.using(after=[third]).enqueue()
+    step.using(after=[first]).enqueue().cancel()
+    step.enqueue()
+    title = ops.main.get_by_role("heading", name="Jobs", exact=True)
+    show_jobs(ops, app, "waiting")
+    ops.page.get_by_label(f"Select {first.id}").check()
+    ops.button("Cancel 1 selected").press("Enter")
+    expect(ops.dialog).to_contain_text("This also cancels 3 followers.")
+    ops.button("Cancel 1 job").press("Enter")
+    ops.shows("1 job cancelled")
+    expect(title).to_be_focused()
+
+    assert [each.cancel() for each in (last, third, second)] == [True] * 3
+    show_state(ops, "Cancelled")
+    ops.page.get_by_label(f"Select {last.id}").check()
+    ops.button("Retry 1 selected").press("Enter")
+    ops.shows(f"0 jobs requeued. 1 job stayed: {last.id}, because it waits for a job that is dead, cancelled or gone.")
+    expect(title).to_be_focused()
+
+    ops.page.get_by_label("Select all").check()
+    ops.button("Retry 5 selected").click()
+    expect(ops.page.get_by_role("status")).to_have_text("5 jobs requeued.")
+    assert [each.info().state for each in (first, second, third, last)] == ["waiting", *["delayed"] * 3]
+
+
+def test_an_earlier_error_names_its_group(ops, nodes, root):
+    """The traceback is so long that it is cut when the next attempt fails."""
+    app = kvorum.Tasks(root / "groups")
+
+    async def fail_twice():
+        async with kvorum.connect_async(f"{nodes.url}/groups?timeout=60&token_file={nodes.directory}/ops") as db:
+            served = kvorum.Tasks(db)
+
+            async def deliver():
+                raise KeyError(0)
+
+            @served.task(name="ship", attempts=2, backoff=0)
+            async def ship():
+                async with asyncio.TaskGroup() as group:
+                    for _ in range(5):
+                        group.create_task(deliver())
+
+            job = await ship.aenqueue()
+            engine = Engine(served, db, LoopExecutor(served, db, 1), queues=["default"], ttl=300)
+            running = asyncio.create_task(engine.run())
+            await eventually(lambda: served.queue().ajobs("dead"), "a dead letter")
+            engine.stop(0)
+            await running
+            return job.id
+
+    with ThreadPoolExecutor(1) as pool:
+        job_id = pool.submit(asyncio.run, fail_twice()).result()
+    ops.page.goto(f"{ops.address}#/job?app=t{app.store.space.prefix.hex()}&id={job_id}")
+    expect(ops.main.locator("summary")).to_contain_text(
+        "ExceptionGroup: unhandled errors in a TaskGroup (5 sub-exceptions) KeyError: 0"
+    )
 
 
 def test_reader_sees_the_tasks_of_their_subspace_and_is_offered_no_change(visitor, nodes, root):

@@ -6,6 +6,8 @@ import asyncio
 import os
 import random
 import socket
+import sys
+from asyncio.subprocess import PIPE
 from functools import partial
 from types import SimpleNamespace
 
@@ -19,6 +21,7 @@ from kvorum_client._connections import tokens
 from kvorum_client._connections.connection import ConnectionLostError
 from kvorum_client.queues.jobs import QUEUES
 from tests.process.console_page import Page, folder, key
+from tests.support.waiting import PATIENCE_S
 from tests.unit.console.conftest import console
 
 GOOD = {"key": key("a", 1), "folder": folder("a"), "queue": folder(QUEUES, "q"), "name": "n", "form": "json"}
@@ -132,6 +135,19 @@ async def test_session_stays_away_from_nodes_to_which_its_token_cannot_go(monkey
             await connect(Visitor("here", "token"), port=other.getsockname()[1])
 
 
+async def test_a_change_waits_for_the_next_owner_of_a_directory(url, monkeypatch) -> None:
+    """The console starts that process itself, which can take longer than it would wait for a cluster."""
+    monkeypatch.setattr(local, "TIMEOUT_S", 0.01)
+    monkeypatch.setattr(local, "TAKEOVER_S", PATIENCE_S)
+    program = "import kvorum, sys; db = kvorum.connect(sys.argv[1]); db.set('a', 1); print(flush=True); input()"
+    owner = await asyncio.create_subprocess_exec(sys.executable, "-c", program, url, stdin=PIPE, stdout=PIPE)
+    await owner.stdout.readline()
+    async with console(f"{url}?own=false&timeout={PATIENCE_S}") as page:
+        await owner.communicate(b"\n")
+
+        assert await page.code("create", name="b", form="json", text="2") is None
+
+
 async def test_a_lost_connection_is_an_outage(page, monkeypatch) -> None:
     """A view asks again after an outage, and gives up after any other refusal."""
 
@@ -140,4 +156,5 @@ async def test_a_lost_connection_is_an_outage(page, monkeypatch) -> None:
         raise ConnectionLostError(msg)
 
     monkeypatch.setattr(local.LocalSource, "session", session)
-    assert await page.code("keys") == "unavailable"
+    text = "The database did not answer: the connection was lost during authenticate"
+    assert (await page.answer("keys"))["error"] == {"code": "unavailable", "text": text}

@@ -14,7 +14,7 @@ from tests.support.stored_tasks import busy_app
 from tests.unit.console.conftest import console
 
 APP = folder("shop", "kvorum.tasks")
-REQUESTS = ("task-queues", "jobs", "job", "workers", "schedules")
+REQUESTS = ("task-queues", "jobs", "job", "followers", "workers", "schedules")
 CHANGES = ("retry-jobs", "cancel-jobs", "discard-jobs", "pause", "forget-schedule")
 
 
@@ -58,6 +58,19 @@ async def test_change_of_an_expired_job_enqueues_a_hook_that_the_program_can_rea
     assert [(await job.ainfo()).state for job in jobs] == ["waiting", "cancelled"]
     hooks = [each for each in await app.queue("default").ajobs("waiting") if each.task != "late"]
     assert [each.arguments for each in hooks] == [([job.id], {}) for job in jobs]
+
+
+async def test_followers_are_counted_up_to_a_limit(db, page, monkeypatch):
+    """The answer says whether there may be more. Selected jobs don't count as followers."""
+    monkeypatch.setattr("kvorum.console.tasks.FOLLOWERS_MAX", 3)
+    step = kvorum.Tasks(db / "shop").task(name="step")(lambda: None)
+    chain = [await step.aenqueue()]
+    for _ in range(5):
+        chain.append(await step.using(after=chain[-1:]).aenqueue())
+
+    selections = chain[:1], chain[2:4], chain[5:]
+    found = [await page.ask("followers", app=APP, ids=" ".join(job.id for job in each)) for each in selections]
+    assert [(each["count"], each["complete"]) for each in found] == [(4, False), (2, True), (0, True)]
 
 
 async def test_pages_hold_each_job_once_and_a_filter_looks_beyond_one(db, page):
