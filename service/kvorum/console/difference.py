@@ -13,9 +13,9 @@ if TYPE_CHECKING:
 
 CHANGES_MAX: Final = 20
 CHARACTERS_MAX: Final = 60
-"""Of a value in a line."""
-SHORT: Final = 24
-"""A text or a number of this length is shown whole, and not as a change."""
+"""Of a value in a line. A text or a number that is no longer is shown whole, and not as a change."""
+LEAD: Final = 12
+"""The characters that are shown before the first difference of two long values."""
 ITEMS_MAX: Final = 1000
 """From a list's first change to its last. Matching more items would take too long."""
 
@@ -24,7 +24,7 @@ _json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), sort_
 
 def difference(old: str, new: str) -> str:
     """The changes from one value to the next, each with its path. Empty if the new value tells more."""
-    if len(new) <= SHORT and not new.startswith(("{", "[")):
+    if len(new) <= CHARACTERS_MAX and not new.startswith(("{", "[")):
         return ""
     try:
         try:
@@ -80,7 +80,7 @@ def _shared(one: Sequence[str], other: Sequence[str]) -> int:
 
 def _replaced(path: str, old: Any, new: Any) -> str:
     same = _shared(_json(old), _json(new))
-    start = same - SHORT // 2 if same > CHARACTERS_MAX - SHORT // 2 else 0
+    start = same - LEAD if same > CHARACTERS_MAX - LEAD else 0
     return f"{path}: {_excerpt(old, start)} → {_excerpt(new, start)}"
 
 

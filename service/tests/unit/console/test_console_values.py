@@ -144,8 +144,8 @@ def test_the_difference_of_two_values(old, new, expected) -> None:
 
 def test_the_difference_of_two_texts() -> None:
     """A text that is no JSON is compared line by line."""
-    old, new = "first line\nsecond line\nthird line", "second line\nthird line\nlast line"
-    assert difference(old, new) == 'line 1: removed "first line"\nline 3: added "last line"'
+    same = "a line that stays\n" * 4
+    assert difference(f"first\n{same}", f"{same}last\n") == 'line 1: removed "first"\nline 5: added "last"'
 
 
 async def test_value_after_a_delete_is_compared_with_none_before_it(page, db) -> None:
