@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import json
 import math
 from contextvars import copy_context
@@ -24,6 +25,8 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._api.app import Tasks
 
 ATTEMPTS_MAX: Final = 1000
+_claims: Final = itertools.count(1)
+"""The numbers of claims. All eager workers have one id, and may run side by side."""
 
 
 class _Raised:
@@ -45,7 +48,7 @@ class EagerWorker:
     """
 
     def __init__(self) -> None:
-        self._claims, self._context = 0, copy_context()
+        self._context = copy_context()
 
     def run(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
         """
@@ -130,8 +133,7 @@ class EagerWorker:
             tr.add_read_conflict_key(store.entry(record))
             if not await joins.admits(store, tr, record):
                 return await claim(tr)
-            self._claims += 1
-            store.move(tr, [(record, running := steps.claimed(record, task.options, "test", self._claims))])
+            store.move(tr, [(record, running := steps.claimed(record, task.options, "test", next(_claims)))])
             arguments = await store.attached(tr, record, "arguments") or b""
             return Claim(running, arguments, 0, results=await joins.results(store, tr, record)), tr
 

@@ -16,6 +16,7 @@ from opentelemetry.sdk.trace import TracerProvider
 import kvorum
 from kvorum_client.tasks._logging import failures
 from kvorum_client.tasks._stored import store
+from kvorum_client.tasks.eager import EagerWorker
 from kvorum_client.toolkit import on_loop
 from tests.support.limits import _patient_client  # noqa: F401 - a fixture
 
@@ -557,3 +558,20 @@ def test_fixture_ends_a_task_that_enqueues_itself_for_ever(kvorum_tasks, app):
     with pytest.raises(RuntimeError, match="poll is next"):
         kvorum_tasks.run(app, most=3)
     assert app.queue().stats()[:5] == (0, 1, 0, 0, 3)
+
+
+async def test_eager_workers_side_by_side_end_their_own_jobs(app):
+    """In the eager mode, each call of a ``gather`` has a worker of its own."""
+    begun, both = asyncio.Event(), asyncio.Barrier(2)
+
+    @app.task(name="meet")
+    async def meet():
+        begun.set()
+        await both.wait()
+
+    jobs = [await meet.aenqueue() for _ in range(2)]
+    first = asyncio.create_task(EagerWorker().arun(app))
+    await begun.wait()
+    await asyncio.gather(first, EagerWorker().arun(app))
+
+    assert [(await job.ainfo()).state for job in jobs] == ["done", "done"]
