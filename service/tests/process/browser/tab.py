@@ -75,6 +75,7 @@ class Tab:
 
     def log_in(self, user):
         self.follow("Log in")
+        self.shows("Use the token of a kvorum user.")  # the view before may have a login form too, which is replaced
         self.send_token(TOKENS[user])
         expect(self.header.locator(".user")).to_have_text(user)
 
