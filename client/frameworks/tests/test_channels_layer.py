@@ -317,8 +317,8 @@ async def test_a_killed_leader_and_an_outage(tmp_path, caplog):
     """Every message arrives once and in order. A process changes the groups of its own channels in an outage too."""
     with LocalCluster(tmp_path) as cluster:
         cluster.start()
-        first = cluster.leader()
-        with kvorum.connect(cluster.url) as patient, kvorum.connect(f"{cluster.url}?timeout=1") as hasty:
+        first, url = cluster.leader(), cluster.url
+        with kvorum.connect(f"{url}?timeout=120") as patient, kvorum.connect(f"{url}?timeout=1") as hasty:
             here, there = Layer(hasty, expiry=300), Layer(patient, expiry=300)
             channel = await member(here, "g")
             await here.group_add("g", "work")
