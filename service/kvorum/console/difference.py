@@ -18,6 +18,8 @@ LEAD: Final = 12
 """The characters that are shown before the first difference of two long values."""
 ITEMS_MAX: Final = 1000
 """From a list's first change to its last. Matching more items would take too long."""
+DEPTH_MAX: Final = 10
+"""Of lists in lists. Each level encodes all that lies below it again."""
 
 _json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), sort_keys=True).encode
 
@@ -47,7 +49,7 @@ def _changes(path: str, old: Any, new: Any) -> Iterator[str]:
                 yield f"{below}: added {_excerpt(new[name])}"
             else:
                 yield from _changes(below, old[name], new[name])
-    elif isinstance(old, list) and isinstance(new, list):
+    elif isinstance(old, list) and isinstance(new, list) and path.count("[") < DEPTH_MAX:
         yield from _of_items(path, old, new, lambda place: f"{path}[{place}]")
     elif _json(old) != _json(new):
         yield _replaced(path, old, new)
@@ -59,7 +61,7 @@ def _of_items(path: str, old: list[Any], new: list[Any], path_of: Callable[[int]
     start = _shared(was, now)
     end = _shared(was[start:][::-1], now[start:][::-1])
     was, now = was[start : len(was) - end], now[start : len(now) - end]
-    if len(was) * len(now) > ITEMS_MAX**2:
+    if max(len(was), len(now)) > ITEMS_MAX:
         yield _replaced(path, old, new)
         return
     for _, *bounds in SequenceMatcher(None, was, now).get_opcodes():

@@ -102,17 +102,18 @@ async def earlier_values(question: Question) -> dict[str, Any]:
                     continue
                 is_complete, reach = start == oldest, reach * 8
     joins = is_complete and start == after > 0
-    _compare(question, found)
+    await _compare(question, found)
     return {"values": found[::-1][:VALUES_MAX], "complete": is_complete, "joins": joins, "watermark": watermark}
 
 
-def _compare(question: Question, events: list[dict[str, Any]]) -> None:
+async def _compare(question: Question, events: list[dict[str, Any]]) -> None:
     """In place of its bytes, a value gets what it has changed."""
     seen = [(event, values.shown(event.pop("value"), question.cbor, question.key())) for event in events]
     for (_, old), (event, new) in pairwise(seen):
         was, now = (each["forms"][each["form"]] for each in (old, new))
         if old["size"] and old["form"] == new["form"]:  # after a delete, all is new
             event["differs"] = difference(was, now)
+            await asyncio.sleep(0)  # large values take long, and the event loop may be a node's
 
 
 def _beginning(value: bytes | None) -> dict[str, bytes]:

@@ -131,6 +131,12 @@ async def test_a_forced_edit_meets_no_conflict(page, db, monkeypatch) -> None:
         ([3, 5, 3, 7], [5, 3, 7, 9], ["[0]: removed 3", "[3]: added 9"]),
         ([{"id": 1}, {"id": 2, "n": 0}], [{"id": 1}, {"id": 2, "n": 1}], ["[1].n: 0 → 1"]),
         ([0] * 5000, [0] * 2500 + [1] + [0] * 2500, ["[2500]: added 1"]),
+        ([0] * 1001, [1, 0, 1], [f"[{'0,' * 29}0… → [1,0,1]"]),
+        (
+            json.loads("[" * 12 + "1" + "]" * 12),
+            json.loads("[" * 12 + "2" + "]" * 12),
+            ["[0]" * 10 + ": [[1]] → [[2]]"],
+        ),
         ([], [7] * 21, [*(f"[{place}]: added 7" for place in range(20)), "and more"]),
         ({"t": "x" * 200 + "old"}, {"t": "x" * 200 + "new"}, [f't: …{"x" * 12}old" → …{"x" * 12}new"']),
         ({"a": 1, "b": 2}, {"b": 2, "a": 1}, []),
@@ -156,6 +162,22 @@ async def test_value_after_a_delete_is_compared_with_none_before_it(page, db) ->
         await db.set("k", {"rev": rev})
     writes = (await page.ask("history", key=KEY))["values"]
     assert [each.get("differs", "") for each in writes] == ["rev: 2 → 3", "", "", ""]
+
+
+async def test_history_lets_the_event_loop_turn_between_two_comparisons(page, db, monkeypatch) -> None:
+    """A node's console shares that loop with consensus, and twenty large values take long."""
+    steps = []
+
+    def compare(old: str, new: str) -> str:
+        steps.append("compare")
+        asyncio.get_running_loop().call_soon(steps.append, "turn")
+        return difference(old, new)
+
+    monkeypatch.setattr(history, "difference", compare)
+    for rev in range(3):
+        await db.set("k", {"rev": rev})
+    await page.ask("history", key=KEY)
+    assert steps == ["compare", "turn"] * 2
 
 
 @pytest.mark.slow
