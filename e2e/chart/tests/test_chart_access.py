@@ -77,7 +77,9 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
     [
         ({}, True),
         ({"http": {"admin": "nobody"}}, False),
+        ({"http": {"admin": False}}, False),
         ({"config": {"http": {"admin": "nobody"}}}, False),
+        ({"config": {"http": {"admin": False}}}, False),
         ({"extraEnv": [{"name": "KVORUM_HTTP__ADMIN", "value": "nobody"}]}, False),
         ({"extraEnv": [{"name": "KVORUM_TLS__CA_FILE", "value": "/etc/company/ca.crt"}]}, False),
         ({"extraEnv": [{"name": "KVORUM_HTTP__ADMIN", "valueFrom": {"secretKeyRef": {"name": "ours"}}}]}, False),

@@ -79,7 +79,7 @@ def test_notes_warn_where_the_console_opens_data(values, said):
         ("tls.required=true", "https://localhost:8090/console/"),
         ("closed=false", "Set console.keys=anyone"),
         ("closed=false,console.keys=anyone", "all keys without a login"),
-        ("http.admin=nobody", "It shows no keys"),
+        ("http.admin=false", "It shows no keys"),
     ],
 )
 def test_notes_say_how_to_see_keys(values, said):

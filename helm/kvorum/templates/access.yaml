@@ -14,7 +14,10 @@
 {{- range .Values.extraEnv -}}
 {{- if eq (upper .name) "KVORUM_HTTP__ADMIN" }}{{ $admin = dig "value" "" . }}{{ end -}}
 {{- end -}}
-{{- toString $admin | lower -}}
+{{- $admin = toString $admin | lower -}}
+{{- if has $admin (list "true" "t" "yes" "y" "on" "1") }}local
+{{- else if has $admin (list "false" "f" "no" "n" "off" "0") }}nobody
+{{- else }}{{ $admin }}{{ end -}}
 {{- end -}}
 
 {{/*

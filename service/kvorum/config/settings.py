@@ -24,6 +24,7 @@ from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.engines import ENGINES
 from kvorum.core.operations import CONSISTENCY_ALIASES, Consistency
 from kvorum_idl.endpoints import DEFAULT_PORT, split_endpoint
+from kvorum_idl.text import BOOLEANS
 
 if TYPE_CHECKING:
     # Type checkers cannot read the registries.
@@ -51,6 +52,12 @@ _LOG_LEVELS = {"trace": "debug", "warn": "warning", "fatal": "error", "critical"
 
 def _log_level(value: object) -> object:
     return _LOG_LEVELS.get(value.lower(), value.lower()) if isinstance(value, str) else value
+
+
+def _callers(value: object) -> object:
+    """Accept true and false, which the manual of 0.14.0 offers."""
+    word = str(value).lower()
+    return ("local" if BOOLEANS[word] else "nobody") if word in BOOLEANS else word
 
 
 def _hosts(value: object) -> object:
@@ -167,7 +174,7 @@ class Http(Section):
 
     enabled: bool | None = None
     port: Port | None = None
-    admin: Annotated[Literal["local", "anyone", "nobody"], BeforeValidator(_lower)] = "local"
+    admin: Annotated[Literal["local", "anyone", "nobody"], BeforeValidator(_callers)] = "local"
     """Who may change members, move the leader, cut the log and take snapshots. Anybody may read status and metrics."""
     queue_metrics_max: Annotated[int, Field(ge=0, le=2000)] = 200
     """Queues that have metrics, and as many schedules. 0: the node does not look for any."""

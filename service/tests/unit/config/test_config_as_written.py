@@ -105,7 +105,8 @@ def test_path_that_no_shell_has_expanded_is_refused(path, tmp_path):
 
 
 def test_other_values_of_the_first_release_work():
-    """Nodes behind one load balancer, and HTTP that is switched off."""
+    """Any word for false, the name of the one engine that it had, and nodes behind one load balancer."""
+    assert load(KVORUM_HTTP__ADMIN="off")[0].http.admin == "nobody"
     settings, (warning,) = load('[deployment]\ninstance_id = 0\nreplica_endpoints = ["lb:9290", "lb:8290"]')
     assert settings.http_port == 8290
     assert "the HTTP port of node 0" in warning

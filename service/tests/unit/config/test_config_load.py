@@ -452,14 +452,14 @@ def test_load_http_port_follows_its_rules(load: Load) -> None:
         load("[http]\nenabled = true", port=1000)
 
 
-@pytest.mark.parametrize(("said", "meant"), [('"anyone"', "anyone"), ('"Local"', "local")])
+@pytest.mark.parametrize(
+    ("said", "meant"), [("true", "local"), ("false", "nobody"), ('"anyone"', "anyone"), ('"Local"', "local")]
+)
 def test_load_who_may_administer(load: Load, said: str, meant: str) -> None:
-    """The word may have any case. False is refused, so it can't pass for the default, which allows more."""
+    """Earlier releases knew on and off; on never means more than the machine itself by now."""
     assert load()[0].http.admin == "local"
     assert load(f"[http]\nadmin = {said}")[0].http.admin == meant
     assert load(environment={"KVORUM_HTTP__ADMIN": said.strip('"')})[0].http.admin == meant
-    with pytest.raises(StartupError, match="nobody"):
-        load("[http]\nadmin = false")
 
 
 def test_load_one_port_for_two_uses_is_refused(load: Load) -> None:
