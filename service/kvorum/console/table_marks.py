@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.admin.table_guard import alone, table_cut_by
 from kvorum.console import tree
-from kvorum.console.values import PREVIEW_BYTES
+from kvorum.console.values import shortened
 from kvorum_client import InvalidRequestError, PermissionDeniedError
 from kvorum_client._transactions.overlay import DEFAULT_FAMILY
 from kvorum_client.tables._legible import entry_of
@@ -72,7 +72,7 @@ async def of_rows(question: Question, ids: Sequence[str], present: Mapping[str, 
     }
     for key, found in present.items():
         if entry := entry_of(bytes.fromhex(key), found.value):
-            marks[key] = entry.table, {"record": entry.record.hex(), "preview": str(entry)[:PREVIEW_BYTES]}
+            marks[key] = entry.table, {"record": entry.record.hex(), "preview": shortened(str(entry))}
     tables = await _tables_among(question, {table for table, _ in marks.values()})
     return {name: fields for name, (table, fields) in marks.items() if table in tables}
 

@@ -72,10 +72,20 @@ def _flaw(text: str) -> str | None:
     return None
 
 
-def _escaped_or_hex(start: bytes) -> str:
+def _more(whole: str | bytes, limit: int = PREVIEW_BYTES) -> str:
+    return "…" if len(whole) > limit else ""
+
+
+def shortened(text: str) -> str:
+    """Return the beginning of a text, with a mark if the text goes on."""
+    return text[:PREVIEW_BYTES] + _more(text)
+
+
+def _escaped_or_hex(value: bytes) -> str:
     """A pickle, for one, is mostly letters."""
+    start, few = value[:PREVIEW_BYTES], PREVIEW_BYTES // 4
     is_legible = 3 * len(_LEGIBLE.findall(start)) >= 2 * len(start)
-    return text_of(start) if is_legible else start[: PREVIEW_BYTES // 4].hex(" ")
+    return text_of(start) + _more(value) if is_legible else value[:few].hex(" ") + _more(value, few)
 
 
 def cbor_as_json(value: bytes, cbor: Codec | None) -> str | None:
@@ -108,9 +118,9 @@ def preview(value: bytes, cbor: Codec | None = None, key: bytes = b"") -> dict[s
     """Return the size of a value, a one-line preview of it, and whether it is binary."""
     value = starred(value)
     if (decoded := _cached(value, PREVIEW_BYTES) or cbor_as_json(value, cbor)) is not None:
-        return {"size": len(value), "preview": decoded[:PREVIEW_BYTES], "binary": False}
-    text = _text(_without_sort_keys(value, key), PREVIEW_BYTES)
-    line = text if text is not None else _number(value) or _escaped_or_hex(value[:PREVIEW_BYTES])
+        return {"size": len(value), "preview": shortened(decoded), "binary": False}
+    text = _text(fields := _without_sort_keys(value, key), PREVIEW_BYTES)
+    line = text + _more(fields) if text is not None else _number(value) or _escaped_or_hex(value)
     return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
 
 

@@ -239,12 +239,16 @@ async def test_history_between_two_versions_says_whether_it_has_a_gap(page, db, 
 
 
 async def test_previews(page, db) -> None:
-    """Bytes are hex unless most of them are letters."""
+    """Bytes are hex unless most of them are letters. A preview that leaves something out says so."""
     await (db.with_codec("bytes")).set_many({"a": b"\x80\x04a session", "b": b"\0\1\2a", "c": "é".encode() * 99})
+    await (db.with_codec("bytes")).set_many({"d": b"1" * 120, "e": bytes(31), "f": b"\x80" + b"a" * 120})
     assert [row["preview"] for row in (await page.ask("keys"))["rows"]] == [
         r"\x80\x04a session",
         "00 01 02 61",
-        "é" * 60,
+        "é" * 60 + "…",
+        "1" * 120,
+        bytes(30).hex(" ") + "…",
+        r"\x80" + "a" * 119 + "…",
     ]
 
 
