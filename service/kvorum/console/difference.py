@@ -41,18 +41,22 @@ def difference(old: str, new: str) -> str:
 
 def _changes(path: str, old: Any, new: Any) -> Iterator[str]:
     if isinstance(old, dict) and isinstance(new, dict):
-        for name in old | new:
-            below = f"{path}.{name}".removeprefix(".") if name.isidentifier() else f"{path}[{_excerpt(name)}]"
-            if name not in new:
-                yield f"{below}: removed {_excerpt(old[name])}"
-            elif name not in old:
-                yield f"{below}: added {_excerpt(new[name])}"
-            else:
-                yield from _changes(below, old[name], new[name])
+        yield from _of_fields(path, old, new)
     elif isinstance(old, list) and isinstance(new, list) and path.count("[") < DEPTH_MAX:
         yield from _of_items(path, old, new, lambda place: f"{path}[{place}]")
     elif _json(old) != _json(new):
         yield _replaced(path, old, new)
+
+
+def _of_fields(path: str, old: dict[str, Any], new: dict[str, Any]) -> Iterator[str]:
+    for name in old | new:
+        below = f"{path}.{name}".removeprefix(".") if name.isidentifier() else f"{path}[{_excerpt(name)}]"
+        if name not in new:
+            yield f"{below}: removed {_excerpt(old[name])}"
+        elif name not in old:
+            yield f"{below}: added {_excerpt(new[name])}"
+        else:
+            yield from _changes(below, old[name], new[name])
 
 
 def _of_items(path: str, old: list[Any], new: list[Any], path_of: Callable[[int], str]) -> Iterator[str]:

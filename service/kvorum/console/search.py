@@ -37,6 +37,11 @@ async def search(question: Question) -> dict[str, Any]:
         paths += await _beginning(question, folder, spans, text, version)
         paths += await _spelled(question, folder, spans, packed, version)
     searched, limit, indexed = 0, len(paths) + PAGE_ROWS, _sort_keys(text)
+
+    def is_match(key: bytes) -> bool:
+        has_value = any(value in key[len(folder.prefix) :] for value in indexed)
+        return has_value or _matches(key, folder, above, text, packed)
+
     for begin, end in tree.within(spans, start):
         position, has_more = begin, True
         while has_more:
@@ -45,9 +50,7 @@ async def search(question: Question) -> dict[str, Any]:
                 if searched == SEARCHED_KEYS or len(paths) == limit:
                     return {"rows": await rows(question, paths), "searched": searched, "next": each.hex()}
                 searched, position = searched + 1, each + b"\0"
-                has_value = any(value in each[len(folder.prefix) :] for value in indexed)
-                is_match = has_value or _matches(each, folder, above, text, packed)
-                if is_match and (path := tree.path(each, folder)) not in paths:
+                if is_match(each) and (path := tree.path(each, folder)) not in paths:
                     paths.append(path)
     return {"rows": await rows(question, paths), "searched": searched, "next": None}
 
