@@ -16,7 +16,7 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client.tuples import SingleFloat, _decode, pack
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
 
 type Span = tuple[bytes, bytes]
 
@@ -28,17 +28,15 @@ _DEPTH_MAX: Final = 64
 """How many numbers of a bound `edges` follows."""
 
 
-def numbers(key: bytes, at: int) -> list[tuple[int, Any, int]]:
+def numbers(key: bytes, at: int) -> Iterator[tuple[int, Any, int]]:
     """The numbers of a packed key from a byte on, each between its offset and its end."""
-    found = []
     while (begin := _OTHERS.match(key, at).end()) < len(key):  # type: ignore[union-attr] # it matches nothing too
         try:
             number, at = _decode(key, begin, 0)
         except ValueError as problem:  # decoding that key raises it
             pass_on(problem)
             break
-        found.append((begin, number, at))
-    return found
+        yield begin, number, at
 
 
 def rank(key: bytes, at: int) -> list[Any]:
@@ -70,9 +68,9 @@ def edges(bound: bytes, at: int, guides: Sequence[bytes] | None, beyond: bytes, 
     Each number doubles the edges, because the bound can be spelt with either type. So with ``guides``, a spelling
     that none of those keys begins with gets one rough edge: its beginning, followed by ``beyond``.
     """
-    if not (found := numbers(bound, at)):
+    if (first := next(numbers(bound, at), None)) is None:
         return [bound]
-    begin, number, end = found[0]
+    begin, number, end = first
     stem, rest = bound[:begin], bound[end:]
     if depth == _DEPTH_MAX or (guides and not any(key.startswith(stem) for key in guides)):
         return [stem + beyond]

@@ -47,7 +47,7 @@ class Selection:
 
     def spans(self) -> list[Span]:
         """The spans of the selected keys, in the stored order."""
-        if any(len(numbers(bound, len(self._stem))) > NUMBERS_MAX for bound, _ in self._bounds):
+        if any(len([*numbers(bound, len(self._stem))]) > NUMBERS_MAX for bound, _ in self._bounds):
             msg = f"a bound may have {NUMBERS_MAX} numbers after start: give more of its elements as start"
             raise ValueError(msg)
         return _within([self._whole], self._bounds, len(self._stem), None)
@@ -99,7 +99,7 @@ class _Walk:
 
     def __init__(self, whole: Span, bounds: list[_Bound], skip: int, *, reverse: bool) -> None:
         self._skip, self._reverse = skip, reverse
-        self._rough = [bound for bound in bounds if len(numbers(bound[0], skip)) > 1]
+        self._rough = [bound for bound in bounds if len([*numbers(bound[0], skip)]) > 1]
         self._seen: list[bytes] = []
         """The last key of each reply that was cut short. Spans are exact around these keys, and rough elsewhere."""
         self._unread = _within([whole], bounds, skip, self._seen) or [(whole[0], whole[0])]
@@ -130,7 +130,7 @@ class _Walk:
         """Whether the only reply can be given out as it is. Most reads end here."""
         if self._held or self._rough or len(self._unread) > 1:
             return False
-        is_final = edge is None or (len(found) == left and not numbers(_key(found[-1]), self._skip))
+        is_final = edge is None or (len(found) == left and not any(numbers(_key(found[-1]), self._skip)))
         return is_final and not has_floats(_keys(found), self._skip)
 
     def _rank(self, found: Any) -> list[Any]:
