@@ -95,8 +95,9 @@ clean: ## delete .venv and all caches
 test-rest: $(READY) ## run the long tests, which CI adds to make test
 	@$(PYTEST) --suite=long $(TESTS)
 
+# Some of these tests compute for more than a minute, on a third of a core.
 test-extended: $(READY) ## run the tests that CI leaves to the release check
-	@$(PYTEST) --suite=extended $(TESTS)
+	@$(PYTEST) --suite=extended --timeout=1200 $(TESTS)
 
 test-all: $(READY) ## run all tests
 	@$(PYTEST) $(TESTS)

@@ -106,7 +106,7 @@ def test_documentation_builds_and_every_link_leads_somewhere():
     The API reference has the public paths, constructors, inherited methods, and back ends without their frameworks.
     """
     built = subprocess.run(
-        [sys.executable, str(DOCS / "scripts/build_site.py")], capture_output=True, text=True, timeout=240, check=False
+        [sys.executable, str(DOCS / "scripts/build_site.py")], capture_output=True, text=True, check=False
     )
 
     assert built.returncode == 0, built.stdout + built.stderr
